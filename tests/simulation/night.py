@@ -16,6 +16,7 @@ import time
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
+from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,6 +26,7 @@ from crdtkv.sim.runs.runner import run_seed
 
 from .night_progress import ROOT, Progress, fingerprint
 from .planted_bugs import BUGS, CLASSES_OF, MISFITS
+from .traits import seeds_for
 
 BY_NAME = {bug.__name__: bug for bug in BUGS}
 #: Fewer runs than this may miss a required code path by chance.
@@ -68,19 +70,21 @@ def search(name, seeds, deadline):
     return Turn(done)
 
 
-def seeds_left(progress, name):
+def next_seeds(progress, name):
+    """Return the seeds of a bug's next turn, none if it is missed."""
+    bug, done = BY_NAME[name], progress.searched.get(name, 0)
     known = [progress.exposed_by[name]] if name in progress.exposed_by else []
-    fresh = range(progress.first_seed, progress.first_seed + PATIENCE * BUGS[BY_NAME[name]])
-    return [*known, *fresh][progress.searched.get(name, 0) :]
+    fresh = islice(seeds_for(bug, CLASSES_OF.get(bug, ""), progress.first_seed), PATIENCE * BUGS[bug])
+    return [*islice(chain(known, fresh), done, done + TURN_RUNS)]
 
 
 def search_all(progress, names, deadline, spread=map):
     """Search for the bugs that have no outcome yet; yield whenever there is progress to save."""
     while time.monotonic() < deadline and (left := [name for name in names if name not in progress.outcomes]):
-        seeds = [seeds_left(progress, name)[:TURN_RUNS] for name in left]
+        seeds = [next_seeds(progress, name) for name in left]
         for name, turn in zip(left, spread(partial(search, deadline=deadline), left, seeds), strict=True):
             progress.searched[name] = progress.searched.get(name, 0) + len(turn.seeds)
-            if turn.outcome or not seeds_left(progress, name):
+            if turn.outcome or not next_seeds(progress, name):
                 progress.outcomes[name] = turn.outcome or MISSED
                 print(f"{name}, run {progress.searched[name]}: {progress.outcomes[name]} {turn.detail}", flush=True)
             if turn.outcome == FOUND:

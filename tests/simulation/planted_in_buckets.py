@@ -11,6 +11,7 @@ from crdtkv.quorum.level import level_named
 from crdtkv.ring.token import bucket_in
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def purge_that_deletes_nothing() -> Any:
@@ -28,6 +29,7 @@ def generations_of_other_datacenters_ignored() -> Any:
     )
 
 
+@needs("move", "data centers")
 def bucket_given_up_without_giving_it() -> Any:
     """A node reports each round of a move as finished at once."""
     return replaced(BucketChanges, "_has_finished_round", lambda self, definition, own: True)

@@ -15,6 +15,7 @@ from crdtkv.node.tombstone_gc.upkeep.batches import Upkeep
 
 from .planted_in_mixed_runs import wall_clock_never_overruled
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def _overwriting(owner: type, name: str) -> Any:
@@ -54,6 +55,7 @@ def removal_that_trusts_the_clock() -> Any:
     return together(wall_clock_never_overruled(), replaced(RunningTime, "now_ms", wrong))
 
 
+@needs("touch")
 def removal_without_a_comparison() -> Any:
     """An expired value is removed although another replica may hold a renewal."""
     return replaced(Upkeep, "is_compared_since", lambda self, storage_key, since_s: True)

@@ -13,6 +13,7 @@ from crdtkv.errors import CrdtkvError, Overloaded
 from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def retry_under_a_new_operation_id() -> Any:
@@ -43,6 +44,7 @@ def write_that_is_given_up_as_not_done() -> Any:
     return replaced(Write, "verdict", lambda self, error: error)
 
 
+@needs("three replicas", "no data loss")
 def late_timeout_taken_for_a_refusal() -> Any:
     """Any late error of a node counts as proof that it has not applied the write."""
     take = NodeLink._take_late_answer

@@ -10,8 +10,10 @@ from crdtkv.node.read.replica_reads import ReplicaReads
 from crdtkv.wire.node_messages import DigestRead, DigestReply
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
+@needs("three replicas", "no data loss")
 def digest_read_that_needs_one_answer_less() -> Any:
     """A digest read counts one replica more than has answered."""
     begin = DigestReads._begin

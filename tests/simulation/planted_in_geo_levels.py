@@ -8,6 +8,7 @@ from crdtkv.node.write.mutation_flow import SpanningWrite
 from crdtkv.quorum.level import ConsistencyLevel
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
 def acknowledged_when_this_data_center_has_it() -> Any:
@@ -49,6 +50,7 @@ def one_replica_elsewhere_is_enough() -> Any:
     return replaced(RemoteService, "_required", lambda self, key, is_for_all: 1)
 
 
+@needs("data centers", "EACH_QUORUM", "no data loss")
 def entries_from_elsewhere_not_merged() -> Any:
     """A read at a level of several data centers drops what the others hold."""
     take = RemoteRead.take

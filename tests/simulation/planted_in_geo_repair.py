@@ -7,8 +7,10 @@ from crdtkv.node.repair.exchange import ExchangeCall, Findings
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
+@needs("data centers", "small outbox", "no comparisons", "no data loss")
 def mark_cleared_after_the_first_exchange() -> Any:
     """A session counts as done after one exchange, whatever is left."""
     note = Session.note
@@ -21,11 +23,13 @@ def mark_cleared_after_the_first_exchange() -> Any:
     return replaced(Session, "note", wrong)
 
 
+@needs("small outbox", "no comparisons")
 def mark_cleared_although_it_was_set_again() -> Any:
     """A session clears its mark, also if rows were dropped while it compared."""
     return replaced(ComparisonMarks, "times_set", lambda self, datacenter: 0)
 
 
+@needs("data centers", "small outbox", "no comparisons", "no data loss")
 def exchange_that_only_takes() -> Any:
     """A node takes what it lacks, and gives nothing."""
     return replaced(ExchangeCall, "_give", lambda self, partition, wishes: None)

@@ -9,8 +9,10 @@ from crdtkv.node.write.mutation_flow import MutationFlow
 from crdtkv.node.write.offers import Offers
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
+@needs("three replicas", "no data loss")
 def guard_without_a_read() -> Any:
     """A coordinator checks a guard against its own entry, which may lack acknowledged writes."""
     right = MutationFlow._read_first

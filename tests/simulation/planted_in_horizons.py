@@ -10,18 +10,22 @@ from crdtkv.node.watch.watching import Watching
 from crdtkv.wire.watch_cursor import NEW, scan_from
 
 from .planting import replaced
+from .traits import needs
 
 
+@needs("collection", "bucket grace")
 def grace_of_a_bucket_ignored():
     """Every bucket has the grace period of the cluster."""
     return replaced(Horizons, "grace_ms", lambda self, bucket: int(1000 * self._gc_grace_s))
 
 
+@needs("collection", "watch", "no data loss")
 def scan_behind_the_horizon():
     """A node repeats a scan for a watch of any age."""
     return replaced(Watching, "_scan_error", lambda self, poll, as_of_ms: None)
 
 
+@needs("collection", "watch", "no data loss")
 def time_of_a_watch_left_behind():
     """A watch does not tell its next replica how old it is."""
     return replaced(Subscription, "_scan_of", lambda self, mask: b"")
@@ -32,6 +36,7 @@ def moved_watch_taken_for_new():
     return replaced(Subscription, "_scan_of", lambda self, mask: scan_from(NEW))
 
 
+@needs("collection", "watch", "no data loss")
 def time_of_a_watch_stands_still():
     """A watch stays as old as its first page."""
     return replaced(LogTimes, "of", lambda self, position: None)
@@ -47,6 +52,7 @@ def late_write_taken_for_forgotten():
     return replaced(Forgotten, "_ask", lambda self, search, nodes, actors, rounds_left: self._end(search, actors))
 
 
+@needs("collection", "restore", "no data loss")
 def horizons_hidden_from_a_restore():
     """The status has no horizons."""
     right = NodeCore.status

@@ -14,6 +14,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.ring import joining
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def turn_kept_for_a_caller_that_has_gone() -> Any:
@@ -32,11 +33,13 @@ def lock_held_beyond_its_lease() -> Any:
     return replaced(Lease, "is_held", lambda self, now: self.token is not None)
 
 
+@needs("wrong clock", "three replicas")
 def wall_clock_never_overruled() -> Any:
     """A node stamps and expires by its own wall clock."""
     return replaced(AgreedTime, "at", lambda self, now: now)
 
 
+@needs("watch", "drop")
 def watch_that_outlives_its_bucket() -> Any:
     """A watch goes on in the next bucket of the same name."""
     failed = Group.failed
@@ -47,6 +50,7 @@ def watch_that_outlives_its_bucket() -> Any:
     )
 
 
+@needs("touch", "ttl")
 def touch_that_removes_the_expiry() -> Any:
     """A touch without a time to live makes its value permanent."""
     return replaced(Replica, "renewal", lambda self, stored, observed: ("touch", 0))

@@ -31,6 +31,7 @@ from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def ack_before_flush() -> Any:
@@ -45,6 +46,7 @@ def ack_before_flush() -> Any:
     return replaced(SimNode, "_carry_out", wrong)
 
 
+@needs("wipe")
 def incarnation_reused_after_a_wipe() -> Any:
     """A node's actor is its name: it begins to count anew after its disk was wiped."""
 
@@ -263,6 +265,7 @@ def learner_counted_in_a_quorum() -> Any:
     return together(replaced(HashRing, "__init__", without_learners), replaced(Enrollment, "_judge", judge))
 
 
+@needs("LINEARIZABLE", "three replicas")
 def linearizable_write_in_one_phase() -> Any:
     """A linearizable write takes its timestamp from its own clock, without reading a majority first."""
     return _as_linearizable(is_linearizable=False)

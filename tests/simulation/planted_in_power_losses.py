@@ -7,8 +7,10 @@ from crdtkv.node.replica.write_actor import WriteActor
 from crdtkv.node.write.mutation import ClientWrite
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
+@needs("power_loss", "three replicas")
 def actor_continued_after_a_power_loss() -> Any:
     """A node counts on from what its disk still has."""
     return replaced(WriteActor, "power_lost", lambda self, step, wall_ms: None)
@@ -19,6 +21,7 @@ def rights_used_before_the_fsync() -> Any:
     return replaced(ClientWrite, "is_exclusive", False)
 
 
+@needs("power_loss", "three replicas")
 def forgotten_operation_counts_as_unknown() -> Any:
     """After a power loss a node says that it has not seen an operation which others may have of it."""
     return replaced(Operations, "vouches", True)

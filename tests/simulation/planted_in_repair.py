@@ -17,6 +17,7 @@ from crdtkv.storage import identity
 from crdtkv.wire.node_messages import WriteReplica
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def read_repair_that_supersedes() -> Any:
@@ -46,6 +47,7 @@ def blind_put_that_trusts_the_clocks() -> Any:
     return replaced(mutation_flow, "surely_before", lambda timestamp: timestamp)
 
 
+@needs("one lost disk")
 def learner_promoted_one_partition_early() -> Any:
     """A learner counts again when all partitions but one are compared."""
     learn = Enrollment._learn
@@ -59,6 +61,7 @@ def learner_promoted_one_partition_early() -> Any:
     return replaced(Enrollment, "_learn", wrong)
 
 
+@needs("one lost disk")
 def learner_promoted_after_the_first_peer() -> Any:
     """A learner counts again when it has compared everything with one of the others."""
     learn = Enrollment._learn
@@ -78,6 +81,7 @@ def hint_dropped_on_a_refusal() -> Any:
     return replaced(_Delivery, "refused", lambda self, replica, code: self._end(is_taken=replica == self._hint.target))
 
 
+@needs("data centers", "no comparisons")
 def write_of_a_fallback_never_sent_elsewhere() -> Any:
     """A home replica that is handed a fallback's write does not put it into its outbox."""
     accept_hint = LocalCopy.accept_hint
@@ -117,6 +121,7 @@ def outbox_row_deleted_on_the_first_confirmation() -> Any:
     return replaced(Outbox, "confirm", wrong)
 
 
+@needs("restored_copy")
 def restored_copy_whose_incarnation_goes_on() -> Any:
     """A node believes its own directory, whatever starts and commits the topology bucket and its peers remember."""
     remembered = Enrollment.remembered

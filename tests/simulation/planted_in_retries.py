@@ -11,6 +11,7 @@ from crdtkv.node.write.mutation_flow import MutationFlow
 from crdtkv.node.write.offers import Offer, Offers
 
 from .planting import replaced
+from .traits import needs
 
 
 def retry_done_without_asking() -> Any:
@@ -43,6 +44,7 @@ def fenced_offer_accepted() -> Any:
     return replaced(AttemptService, "refusal", lambda self, key, guarded: "")
 
 
+@needs("three replicas", "no data loss")
 def offer_kept_by_its_coordinator() -> Any:
     """A coordinator stores a put that no replica has accepted, so the value returns after its retry was replaced."""
     make = Offers.make
@@ -56,6 +58,7 @@ def offer_kept_by_its_coordinator() -> Any:
     return replaced(Offers, "make", wrong)
 
 
+@needs("three replicas", "restart")
 def offers_forgotten_at_a_restart() -> Any:
     """A restarted node does not know which dots it has offered."""
     return replaced(OpenOffers, "_load", lambda self, keys: None)

@@ -7,6 +7,7 @@ from crdtkv.node.replica.summaries import StoredTrees
 from crdtkv.wire.node_messages import LeafReply, SegmentsRequest
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
 def segments_of_a_new_tree_not_stored() -> Any:
@@ -20,6 +21,7 @@ def segments_of_a_new_tree_not_stored() -> Any:
     return replaced(StoredTrees, "_snapshot", wrong)
 
 
+@needs("segments")
 def differing_segments_not_reported() -> Any:
     """A node answers that all segments are equal."""
 

@@ -24,8 +24,10 @@ from crdtkv.ids import node_of
 from crdtkv.node.replica.replica import Replica
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
+@needs("flag")
 def disable_takes_what_its_client_had_not_read() -> Any:
     """A disable that is handed a context takes all enables its coordinator holds, instead of those that were read."""
     right = EnableWinsFlag.apply
@@ -36,11 +38,13 @@ def disable_takes_what_its_client_had_not_read() -> Any:
     return replaced(EnableWinsFlag, "apply", wrong)
 
 
+@needs("maxreg")
 def later_instead_of_greater() -> Any:
     """A `maxreg` keeps what was written last."""
     return replaced(MaxRegister, "_join", classmethod(lambda cls, one, other: other))
 
 
+@needs("hll")
 def sketch_of_the_last_add() -> Any:
     """An add to an `hll` drops all that was counted before."""
     return replaced(HyperLogLog, "_join", classmethod(lambda cls, one, other: other))
@@ -68,6 +72,7 @@ def field_removed_with_all_that_is_beside_it() -> Any:
     return replaced(Map, "apply", wrong)
 
 
+@needs("board")
 def set_score_swallows_increments_beside_it() -> Any:
     """A score is the last one that was set; what was added at the same time does not count."""
     right = Score.__dict__["value"].fget
@@ -113,6 +118,7 @@ def expiry_lost_in_a_merge() -> Any:
     return replaced(Entry, "merge", wrong)
 
 
+@needs("good clocks")
 def short_time_to_live_takes_the_longer_with_it() -> Any:
     """What is counted or joined expires when the last write does, whatever it goes on with."""
 
@@ -133,6 +139,7 @@ def expires_a_little_early() -> Any:
     return replaced(Replica, "prepare", wrong)
 
 
+@needs("counter")
 def counters_not_keyed_by_actor() -> Any:
     """All nodes of a data center share one slot."""
 
@@ -168,6 +175,7 @@ def add_that_takes_the_others_with_it() -> Any:
     return replaced(AddWinsSet, "apply", wrong)
 
 
+@needs("set", "remove")
 def remove_that_removes_nothing_elsewhere() -> Any:
     """The delta of a remove lacks the adds that it has seen."""
 
@@ -179,16 +187,19 @@ def remove_that_removes_nothing_elsewhere() -> Any:
     return replaced(AddWinsSet, "apply", wrong)
 
 
+@needs("touch")
 def touch_that_counts_as_a_write() -> Any:
     """A touch takes the time of its own, as another put would: the value wins against a delete that came after it."""
     return replaced(Winner, "touched_by", lambda self, event: Winner(event.timestamp, event.dot, self.value))
 
 
+@needs("set_expiry")
 def write_that_drops_the_cutoff() -> Any:
     """A write to a live key removes its expiry."""
     return replaced(deltas, "inherited", lambda cutoffs, dot, context: {})
 
 
+@needs("set_expiry")
 def cutoff_that_ends_unseen_writes() -> Any:
     """A cutoff ends all that its key holds, also what a node that had missed it wrote afterwards."""
     right = Timed.merge

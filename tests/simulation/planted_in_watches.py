@@ -14,8 +14,10 @@ from crdtkv.wire.client_messages import WatchReply
 from crdtkv.wire.watch_cursor import Cursor
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
+@needs("watchers", "short log")
 def log_forgets_without_a_floor() -> Any:
     """The change log drops its oldest entries without a higher floor."""
     forget = ChangeLog._forget_oldest
@@ -28,6 +30,7 @@ def log_forgets_without_a_floor() -> Any:
     return replaced(ChangeLog, "_forget_oldest", wrong)
 
 
+@needs("watchers", "restart")
 def cursor_of_another_log() -> Any:
     """Who comes back after a restart goes on where he was, as far as there is anything."""
     right = Watching._cursor
@@ -39,6 +42,7 @@ def cursor_of_another_log() -> Any:
     return replaced(Watching, "_cursor", wrong)
 
 
+@needs("watchers")
 def merges_not_told() -> Any:
     """Only the node's own writes count as changes."""
     merge = Replica.merge
@@ -53,6 +57,7 @@ def merges_not_told() -> Any:
     return replaced(Replica, "merge", wrong)
 
 
+@needs("watchers")
 def number_taken_after_the_scan() -> Any:
     """A change during the initial state is not sent again."""
     right = Watching._tell_stored
@@ -63,6 +68,7 @@ def number_taken_after_the_scan() -> Any:
     return replaced(Watching, "_tell_stored", wrong)
 
 
+@needs("watchers")
 def told_before_flush() -> Any:
     """A watcher receives a change before the fsync."""
     when_durable = Effects.send_when_durable
@@ -73,6 +79,7 @@ def told_before_flush() -> Any:
     return replaced(Effects, "send_when_durable", wrong)
 
 
+@needs("watchers", "one lost disk")
 def watchers_told_by_a_learner() -> Any:
     """A node that does not count answers watchers."""
 
@@ -83,11 +90,13 @@ def watchers_told_by_a_learner() -> Any:
     return replaced(Watching, "_served", served)
 
 
+@needs("watchers")
 def waiting_poll_forgotten() -> Any:
     """A poll that waits is answered with nothing when its time is over, and what changed meanwhile is passed over."""
     return replaced(Watching, "_concerned_behind", lambda self, number: [])
 
 
+@needs("watchers")
 def watch_that_skips_at_the_end_of_a_page() -> Any:
     """After a full page of the initial state a watcher continues after a key that it has not received."""
 
@@ -101,6 +110,7 @@ def watch_that_skips_at_the_end_of_a_page() -> Any:
     return replaced(watching, "read_page", wrong)
 
 
+@needs("watchers")
 def changes_skipped_at_the_end_of_a_page() -> Any:
     """After a full page of changes a watcher goes on at the head of the log."""
     right = Watching._answer

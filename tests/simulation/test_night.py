@@ -1,15 +1,18 @@
 """The nightly pass: outcomes, deadline, resumption and exit status."""
 
 import math
+from itertools import islice
 
 import pytest
 
+from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import MIXED, pairs_of
 from crdtkv.sim.runs.runner import Verdict
 
 from . import night
 from .night_progress import Progress, fingerprint
 from .scripts import script
+from .traits import needs, seeds_for
 
 BUG = "ack_before_flush"
 
@@ -61,6 +64,13 @@ def test_an_interrupted_pass_continues_with_the_next_seed(seeds, tmp_path):
     assert seeds == [*range(100, 108), 100, *range(108, 116), 101]
 
 
+def test_a_bug_is_searched_only_in_plans_that_have_what_it_needs():
+    with_sketches = [seed for seed in range(30) if "hll" in dict(Plan.draw(seed).keys)]
+    assert 0 < len(with_sketches) < 10
+    bug = needs("hll", "get")(lambda: None)
+    assert [*islice(seeds_for(bug, "", 0), len(with_sketches))] == with_sketches
+
+
 def test_a_failed_command_is_not_repeated_until_it_passes():
     progress = Progress("code", 0, is_finished=True)
     assert len([*night.run_commands(progress, ["true", "false"], math.inf)]) == 2
@@ -75,7 +85,7 @@ def test_a_change_of_the_code_discards_all_results_but_the_seeds_to_try_first(tm
     Progress(fingerprint(tmp_path), 0, {BUG: 7}, {BUG: 8}, {BUG: night.FOUND}, runs=9).save(path)
     source.write_text("A = 2")
     progress = Progress.resume(path, fingerprint(tmp_path), 50)
-    assert (progress.outcomes, progress.runs, night.seeds_left(progress, BUG)[:3]) == ({}, 0, [7, 50, 51])
+    assert (progress.outcomes, progress.runs, night.next_seeds(progress, BUG)[:3]) == ({}, 0, [7, 50, 51])
 
 
 def test_a_complete_pass_is_followed_by_one_with_fresh_seeds(tmp_path):

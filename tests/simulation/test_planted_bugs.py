@@ -5,9 +5,10 @@ import pytest
 from crdtkv.node.kernel.world import GroupCommit
 from crdtkv.sim.runs.runner import run_plan
 
-from .planted_bugs import BUGS, MISFITS
+from .planted_bugs import BUGS, CLASSES_OF, MISFITS
 from .planting import replaced
 from .scripts import call, script
+from .traits import seeds_for
 
 pytestmark = pytest.mark.interpreted
 
@@ -38,6 +39,7 @@ def test_a_bug_can_be_planted(bug):
     with bug():
         verdict = run_plan(PLAN)
     assert verdict.invariant not in MISFITS, verdict.failure
+    assert next(seeds_for(bug, CLASSES_OF.get(bug, ""), 0)) < 500, "few plans have what it needs"
     if bug.__name__ in DETECTED:
         assert verdict.invariant == DETECTED[bug.__name__]
 
