@@ -32,7 +32,6 @@ def traits_of(seed, fault_class):
     plan = Plan.draw(seed, fault_class)
     shape = plan.shape
     of_shape = {
-        "one data center": shape.datacenters == 1,
         "data centers": shape.datacenters > 1,
         "three replicas": shape.replicas >= 3,
         "no data loss": not plan.loses_data,

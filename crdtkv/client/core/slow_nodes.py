@@ -6,7 +6,7 @@ marked as slow, and requests that may choose their coordinator avoid it (`Routin
 of a caller, find out when it has recovered.
 
 In an overloaded cluster all requests are slow, and testing every link would multiply the load. So pings have a budget,
-which only requests refill.
+which grows with the client's requests, not with time.
 """
 
 import math
@@ -30,7 +30,7 @@ PING_EVERY_S: Final = 0.061
 LATE_PINGS: Final = 4
 #: The test of a node without the mark ends early if so many pings pass without a late one.
 PROMPT_PINGS: Final = 4
-#: The budget is this share of the client's messages, and saves up for two whole tests.
+#: The budget is this share of the client's requests, pings included, and saves up for two whole tests.
 SHARE: Final = 0.1
 BUDGET_MAX: Final = 4.0 * PINGS
 #: The pause between two ping tests of a node.
@@ -79,9 +79,9 @@ class SlowNodes:
         self._waited: dict[int, tuple[float, float]] = {}
         #: The links in a ping test, or in the pause after it.
         self._tested: set[int] = set()
-        #: The pings that are left, as of so many messages. A test that has begun may overdraw it.
+        #: The pings that are left, and the requests that have been credited. A test that has begun may overdraw it.
         self._budget = 0.0
-        self._messages = 0
+        self._requests = 0
 
     def waited(self, link: NodeLink, seconds: float) -> None:
         """Note a sampled request that took longer than `SLOW_S`."""
@@ -100,8 +100,8 @@ class SlowNodes:
         self._waited.pop(link.number, None)
 
     def _has_budget(self) -> bool:
-        before, self._messages = self._messages, sum([link.last_id for link in self._links.values()])
-        self._budget = min(BUDGET_MAX, self._budget + SHARE * max(0, self._messages - before))
+        before, self._requests = self._requests, sum([link.last_id for link in self._links.values()])
+        self._budget = min(BUDGET_MAX, self._budget + SHARE * max(0, self._requests - before))
         return self._budget >= 0
 
     def _test_again(self, link: NodeLink) -> None:
