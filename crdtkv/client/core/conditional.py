@@ -3,7 +3,8 @@
 All attempts have one operation id, by which the replicas recognize a write that they have decided. They all go to the
 client's home data center: another one would decide for itself, and could choose a second winner.
 
-An attempt that is given up, or whose caller has gone, is withdrawn, so that no other request waits behind it.
+An attempt that is given up, or whose caller has gone, is withdrawn, so that no other request waits behind it. Its
+node may still refuse it; once all such attempts are refused, the client knows that none was applied.
 """
 
 from typing import Any, ClassVar, NamedTuple
@@ -76,7 +77,7 @@ class _Place:
 class ConditionalWrite(OperationCall):
     """One conditional operation with its retries; the result is `Decided`."""
 
-    __slots__ = ("_attempt", "_began_at", "_condition", "_place", "_refusal")
+    __slots__ = ("_attempt", "_began_at", "_condition", "_place", "_refusal", "_unknown_attempts")
 
     prefers_first_replica: ClassVar[bool] = True
     #: Whether a write follows a request that has got the turn.
@@ -93,6 +94,8 @@ class ConditionalWrite(OperationCall):
         super().__init__(identity, LINEARIZABLE, timeout_s, observations, owner)
         self._condition = condition
         self._attempt = 1
+        #: How many attempts may have been applied.
+        self._unknown_attempts = 0
         self._began_at = 0.0
         #: The error of the last attempt that was refused.
         self._refusal: CrdtkvError | None = None
@@ -203,12 +206,14 @@ class ConditionalWrite(OperationCall):
         """Handle the failure of an attempt; if it may have been applied, note that the outcome is unknown."""
         if isinstance(error, NoAnswer):
             self._withdraw()
+            self._link.on_late_refusal(error.request_id, self._rule_out)
         self._place = None
         if error is self._timeout:
             self.end(error=error)
             return
         if leaves_unknown(error):
             self._attempt += 1
+            self._unknown_attempts += 1
             self._timeout = self._unknown(error)
             if isinstance(error, NoAnswer) and self.parts.step.now < self.deadline_s:
                 # No pause: a slow proposer keeps the withdrawn attempt for its retry only until the round ends.
@@ -221,6 +226,11 @@ class ConditionalWrite(OperationCall):
         elif not isinstance(error, LinkLost):
             self._refusal = error
         super().failed(error)
+
+    def _rule_out(self) -> None:
+        self._unknown_attempts -= 1
+        if not self._unknown_attempts:
+            self._timeout = None
 
     def verdict(self, error: CrdtkvError) -> CrdtkvError:
         """Return the error of the call. A read applies nothing, so a final refusal stands even after a lost attempt."""

@@ -296,13 +296,24 @@ class _RemoteForward(Call):
         has_waited = self._step.now.monotonic_s >= self._began_s + PROBE_ALL_AFTER_S
         return self._datacenters if has_waited else self._datacenters[:1]
 
+    @property
+    def _search_s(self) -> float:
+        """How long to search for a node.
+
+        A write needs a round trip after that of the probe. With no time left for it, a refusal serves the client better
+        than an unknown outcome.
+        """
+        timeout_s = self._deadline_s - self._began_s
+        if not isinstance(self._request, (MutateRequest, ConditionalRequest)):
+            return timeout_s
+        last_probed_s = PROBE_ALL_AFTER_S if len(self._datacenters) > 1 and timeout_s > PROBE_ALL_AFTER_S else 0.0
+        return min(PROBE_WITHIN_S, (last_probed_s + timeout_s) / 2)
+
     def begin(self) -> None:
         """Send the request as soon as a node is known that answers."""
         self.enter()
         self._forwarding.bytes_in_flight += self._size
-        is_write = isinstance(self._request, (MutateRequest, ConditionalRequest))
-        search_until_s = min(self._deadline_s, self._began_s + PROBE_WITHIN_S) if is_write else self._deadline_s
-        self.set_timer(search_until_s, "search")
+        self.set_timer(self._began_s + self._search_s, "search")
         self.set_timer(self._deadline_s, "deadline")
         self._forwarding.search(self)
 

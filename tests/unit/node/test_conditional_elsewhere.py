@@ -23,11 +23,13 @@ def world_with(**bucket: Any) -> World:
     return World(buckets={"names": bucket})
 
 
-def claim(world: World, at: str, value: bytes, attempt: int = 1, began_s: float | None = None) -> Outcome:
+def claim(
+    world: World, at: str, value: bytes, attempt: int = 1, began_s: float | None = None, timeout_ms: int = 9000
+) -> Outcome:
     number = len(world.outcomes) + 1
     begin_by_ms = int((began_s or world.now_s) * 1000) + RETRY_WITHIN_MS
     request = ConditionalRequest(
-        number, KEY, "put", value, [], 0, 9000, None, False, value.ljust(16), attempt, begin_by_ms
+        number, KEY, "put", value, [], 0, timeout_ms, None, False, value.ljust(16), attempt, begin_by_ms
     )
     outcome = world.expect(number)
     world.step(at, Received(CLIENT, 0, [request]))
@@ -61,6 +63,15 @@ def test_without_one_each_decides_for_itself_and_the_winners_become_siblings() -
     world.is_cut = False
     world.settle(3)
     assert [values_at(world, name) for name in NAMES] == [[b"eu", b"us"]] * len(NAMES)
+
+
+def test_the_refusal_comes_well_before_a_short_timeout() -> None:
+    """At the deadline, it would race with the client's own timeout, which leaves the outcome unknown."""
+    world = world_with(conditional_datacenter="eu")
+    world.is_cut = True
+    outcome = claim(world, "us-1", b"x", timeout_ms=500)
+    world.settle(0.3)
+    assert repr(outcome) == "unavailable [1, 0, ['eu']]"
 
 
 def test_a_datacenter_that_is_cut_off_from_the_deciding_one_refuses() -> None:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
+from crdtkv.client.core.conditional import PATIENCE_S, RETRY_PATIENCE_S, Condition, ConditionalWrite, Decided
 from crdtkv.client.core.events import LinkUp, TopologySeen
 from crdtkv.client.core.failover import Failover
 from crdtkv.client.core.observations import Observations
@@ -110,3 +110,30 @@ def test_a_refusal_after_a_lost_attempt_is_the_answer_to_a_read_only(operation, 
     stage.advance(0.1)
     stage.refuse(*stage.take_any(ConditionalRequest), UnknownBucket("dropped"))
     assert isinstance(stage.ended[call], expected)
+
+
+@pytest.mark.parametrize(
+    ("late", "expected"),
+    [
+        ([Unavailable(1, 0)], Unavailable),
+        ([Unavailable(1, 0), Overloaded()], Unavailable),
+        ([WriteTimeout(0, 1)], WriteTimeout),
+        ([Unavailable(1, 0), None], WriteTimeout),
+        ([None, Unavailable(1, 0)], WriteTimeout),
+    ],
+)
+def test_the_outcome_is_known_once_every_attempt_that_was_given_up_is_refused(late, expected):
+    """A node searches longer for the deciding data center than the client waits for a silent node."""
+    stage = Stage(EU)
+    call, attempts = write(stage), []
+    for number in range(len(late)):
+        attempts.append(stage.take_any(ConditionalRequest))
+        stage.advance(PATIENCE_S + number * RETRY_PATIENCE_S + 0.1)
+    for attempt, error in [*zip(attempts, late, strict=True)] * 2:
+        if error is not None:
+            stage.refuse(*attempt, error)
+    while call not in stage.ended:
+        if stage.sent:
+            stage.refuse(*stage.take_any(ConditionalRequest), Unavailable(1, 0))
+        stage.advance(0.05)
+    assert type(stage.ended[call]) is expected
