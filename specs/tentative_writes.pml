@@ -141,7 +141,7 @@ inline store() {
 inline recall() {
 #ifndef NO_SEARCH_FENCE
     /* SEARCH_FENCE: a tentative retry fences the earlier attempts (attempts/attempt_service.py, recall). */
-    FENCE_BEFORE((K.is_tentative -> k : 0));
+    FENCE_BEFORE((K.is_tentative && REMEMBERS -> k : 0));
 #endif
     if
     :: N.has_record -> K.is_found = true

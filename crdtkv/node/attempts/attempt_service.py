@@ -38,16 +38,22 @@ class AttemptService:
     def recall(self, key: PlacedKey, attempt: Attempt) -> tuple[Record | HandedOn | None, str]:
         """Return what this node knows of an operation, and the code with which it refuses to tell; "" if it does not.
 
-        If the attempt is tentative, the earlier ones are fenced first.
+        The earlier attempts are fenced first, unless this node has lost records. Its fence would rule out nothing then,
+        and a slow coordinator whose offer it refused would stay in doubt, since settling needs those records too.
         """
-        if attempt.number:
-            self._fences.fence(attempt.operation_id, attempt.number)
+        if self._operations.vouches:
+            self.fence_before(attempt)
         known = self._operations.find(attempt.operation_id)
         if isinstance(known, Record):
             return known, ""
         if attempt.number and self.is_fenced(attempt):
             return known, FENCED  # its offer could only end in doubt
         return known, "" if self.vouches(key, attempt) else IN_DOUBT
+
+    def fence_before(self, attempt: Attempt) -> None:
+        """Refuse the attempts before this one from now on, if it is tentative."""
+        if attempt.number:
+            self._fences.fence(attempt.operation_id, attempt.number)
 
     def vouches(self, key: PlacedKey, attempt: Attempt) -> bool:
         """Return whether an operation of which this node has no record was not carried out through it."""

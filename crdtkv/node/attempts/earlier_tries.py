@@ -241,7 +241,7 @@ class EarlierTries:
             return
         if own is None and search.tried == [self._cluster.node]:
             # An earlier attempt may wait here for its key. Fenced only elsewhere, it would strand the batch it joins.
-            self._attempts.recall(key, attempt)
+            self._attempts.fence_before(attempt)
 
         def known(record: Record | None, entry: bytes | None) -> None:
             if record is None:

@@ -326,6 +326,21 @@ def test_a_search_that_cannot_end_leaves_a_slow_coordinator_its_last_replica(clu
     assert [Entry.from_bytes(cluster.stored(name, HITS)).state.value for name in (K, B)] == [1, 1]
 
 
+@pytest.mark.parametrize("retried_at", [B, C])
+@pytest.mark.parametrize("loss", [(rows.OPERATIONS_LOST, b""), (rows.POWER_LOSS, rows.IS_RECENT)])
+def test_a_replica_that_has_lost_records_leaves_a_slow_coordinator_in_no_doubt(cluster, loss, retried_at):
+    cluster.stop(C)
+    cluster.stores[C].put(*loss)
+    cluster.start(C)
+    cluster.isolate(K)
+    cluster.send(K, cluster.request("x"))
+    assert cluster.send(retried_at, cluster.request("x", 2, [K])) == []
+    cluster.release()
+    cluster.run(1)
+    assert writer(cluster.send(B, cluster.request("x", 3, [K, retried_at]))) == K
+    assert cluster.counts() == [1, 1, 1]
+
+
 def test_a_write_whose_retry_dies_with_its_node_stays_in_doubt_and_holds_up_no_other(cluster):
     cluster.hold(lambda sender, receiver, _: K in (sender, receiver) or receiver == B)
     cluster.send(K, cluster.request("x"))
