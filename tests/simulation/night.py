@@ -153,7 +153,7 @@ def main():
     if not 0 < minutes < math.inf or jobs < 1:
         parser.error(f"--minutes and --jobs must be positive and finite, got {minutes:g} and {jobs}")
     if arguments.bugs:
-        progress, names, runs = Progress("", arguments.seed), arguments.bugs, 0
+        progress, names, runs = Progress.begin("", arguments.seed), arguments.bugs, 0
     else:
         progress = Progress.resume(arguments.progress, fingerprint(), arguments.seed)
         names, runs = [*BY_NAME], arguments.runs
@@ -167,6 +167,7 @@ def main():
         ):
             for _ in stage:
                 progress.is_finished = is_finished(progress, names, runs, commands)
+                progress.save_seeds()
                 if not arguments.bugs:
                     progress.save(arguments.progress)
     progress.is_finished = is_finished(progress, names, runs, commands)

@@ -1,7 +1,7 @@
 """What a pass of `night` has done so far, kept in a file so that the next invocation continues it.
 
-Results hold only for the code that produced them. After a change, a new pass begins, which inherits just the seed that
-last exposed each planted bug.
+Results hold only for the code that produced them, so a change begins a new pass. The seed that last exposed each
+planted bug is under version control: many changes leave its run as it was, and a search can take hundreds of runs.
 """
 
 import hashlib
@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
+EXPOSING_SEEDS = Path(__file__).with_name("exposing_seeds.json")
 
 
 @dataclass
@@ -30,20 +31,27 @@ class Progress:
     is_finished: bool = False
 
     @classmethod
+    def begin(cls, code, first_seed):
+        return cls(code, first_seed, json.loads(EXPOSING_SEEDS.read_text()))
+
+    @classmethod
     def resume(cls, path, code, first_seed):
         """Return the unfinished pass of this code, or a new one."""
-        if not path.exists():
-            return cls(code, first_seed)
-        saved = cls(**json.loads(path.read_text()))
-        if saved.code != code:
-            return cls(code, first_seed, saved.exposed_by)
-        return cls(code, first_seed) if saved.is_finished else saved
+        saved = cls(**json.loads(path.read_text())) if path.exists() else None
+        return saved if saved and saved.code == code and not saved.is_finished else cls.begin(code, first_seed)
 
     def save(self, path):
         path.parent.mkdir(parents=True, exist_ok=True)
-        draft = path.with_name(path.name + ".new")
-        draft.write_text(json.dumps(asdict(self), indent=1))
-        draft.replace(path)
+        _write(path, asdict(self))
+
+    def save_seeds(self):
+        _write(EXPOSING_SEEDS, self.exposed_by)
+
+
+def _write(path, document):
+    draft = path.with_name(path.name + ".new")
+    draft.write_text(json.dumps(document, indent=1, sort_keys=True) + "\n")
+    draft.replace(path)
 
 
 def fingerprint(root=ROOT):

@@ -9,12 +9,18 @@ from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import MIXED, pairs_of
 from crdtkv.sim.runs.runner import Verdict
 
-from . import night
+from . import night, night_progress
 from .night_progress import Progress, fingerprint
 from .scripts import script
 from .traits import needs, seeds_for
 
 BUG = "ack_before_flush"
+
+
+@pytest.fixture(autouse=True)
+def no_exposing_seeds(monkeypatch, tmp_path):
+    monkeypatch.setattr(night_progress, "EXPOSING_SEEDS", tmp_path / "seeds.json")
+    Progress("code", 0).save_seeds()
 
 
 @pytest.fixture
@@ -82,14 +88,16 @@ def test_a_change_of_the_code_discards_all_results_but_the_seeds_to_try_first(tm
     path, source = tmp_path / "night.json", tmp_path / "crdtkv/ids.py"
     source.parent.mkdir()
     source.write_text("A = 1")
-    Progress(fingerprint(tmp_path), 0, {BUG: 7}, {BUG: 8}, {BUG: night.FOUND}, runs=9).save(path)
+    before = Progress(fingerprint(tmp_path), 0, {BUG: 7}, {BUG: 8}, {BUG: night.FOUND}, runs=9)
+    before.save(path)
+    before.save_seeds()
     source.write_text("A = 2")
     progress = Progress.resume(path, fingerprint(tmp_path), 50)
     assert (progress.outcomes, progress.runs, night.next_seeds(progress, BUG)[:3]) == ({}, 0, [7, 50, 51])
 
 
 def test_a_complete_pass_is_followed_by_one_with_fresh_seeds(tmp_path):
-    Progress("code", 0, {BUG: 7}, is_finished=True).save(tmp_path / "night.json")
+    Progress("code", 0, runs=9, is_finished=True).save(tmp_path / "night.json")
     assert Progress.resume(tmp_path / "night.json", "code", 50) == Progress("code", 50)
 
 
