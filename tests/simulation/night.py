@@ -74,6 +74,8 @@ def next_seeds(progress, name):
     """Return the seeds of a bug's next turn, none if it is missed."""
     bug, done = BY_NAME[name], progress.searched.get(name, 0)
     known = [progress.exposed_by[name]] if name in progress.exposed_by else []
+    if known and not done:
+        return known
     fresh = islice(seeds_for(bug, CLASSES_OF.get(bug, ""), progress.first_seed), PATIENCE * BUGS[bug])
     return [*islice(chain(known, fresh), done, done + TURN_RUNS)]
 

@@ -8,6 +8,7 @@ from crdtkv.node.write.replica_writes import ReplicaWrites
 from crdtkv.wire.node_messages import APPLY_WIDTH, ApplyEntries
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
 def applied_when_one_node_has_it() -> Any:
@@ -20,6 +21,7 @@ def applied_when_one_node_has_it() -> Any:
     return replaced(ApplyCall, "__init__", wrong)
 
 
+@needs("data centers", "three replicas", "large batches", "many calls")
 def replica_that_applies_the_first_entry_only() -> Any:
     """A replica acknowledges all entries of a message, and stores one."""
     apply = ReplicaWrites.apply_entries
@@ -30,6 +32,7 @@ def replica_that_applies_the_first_entry_only() -> Any:
     return replaced(ReplicaWrites, "apply_entries", wrong)
 
 
+@needs("data centers", "three replicas", "delete", "expiring")
 def results_adopted_whatever_was_merged() -> Any:
     """Any result of a merge may be adopted: a tombstone, one that expires, or evidence that a node has lost data."""
     return replaced(replica, "may_adopt_merge", lambda *_: True)

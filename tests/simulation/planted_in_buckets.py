@@ -19,6 +19,7 @@ def purge_that_deletes_nothing() -> Any:
     return replaced(Purge, "_delete_entries", lambda self: True)
 
 
+@needs("data centers", "drop", "no data loss")
 def generations_of_other_datacenters_ignored() -> Any:
     """Entries from another data center are applied whether or not their bucket was dropped since."""
     return together(
@@ -51,6 +52,7 @@ def one_copy_is_a_quorum_after_a_move() -> Any:
     return replaced(ClusterView, "write_quorum", wrong)
 
 
+@needs("data centers", "drop", "no data loss")
 def outbox_unused_after_a_drop() -> Any:
     """The writes to a bucket that was created again reach other data centers only by anti-entropy."""
     receivers = ClusterView.receivers
@@ -61,6 +63,7 @@ def outbox_unused_after_a_drop() -> Any:
     return replaced(ClusterView, "receivers", wrong)
 
 
+@needs("data centers", "drop", "no data loss")
 def stream_entries_skipped_after_a_drop() -> Any:
     """A node ignores the entries of a bucket that was created again, until they are sent a second time."""
     outdated_in, seen = replication.outdated_in, set()
@@ -73,6 +76,7 @@ def stream_entries_skipped_after_a_drop() -> Any:
     return replaced(replication, "outdated_in", wrong)
 
 
+@needs("collection", "drop", "data centers", "no data loss")
 def tombstones_collected_unasked_after_a_change() -> Any:
     """In a bucket that has moved or was created again, a node drops a tombstone after its grace, and asks nobody."""
     run_due = Purge.run_due

@@ -28,6 +28,7 @@ def _overwriting(owner: type, name: str) -> Any:
     return replaced(owner, name, wrong)
 
 
+@needs("many calls")
 def fill_that_overwrites() -> Any:
     """A page of another data center is stored as if none of its keys were here."""
     return _overwriting(Filling, "store")
@@ -38,6 +39,7 @@ def restore_that_overwrites() -> Any:
     return _overwriting(Restoring, "restore")
 
 
+@needs("restores", "three replicas")
 def restore_that_keeps_new_keys_to_itself() -> Any:
     """The entries that a node stores as a page are not sent to the other replicas."""
     apply = Applier.apply
@@ -49,13 +51,14 @@ def query_that_counts_expired_members() -> Any:
     return replaced(queries, "_unexpired", lambda entry, state, now: state)
 
 
+@needs("expiring", "clock_jump")
 def removal_that_trusts_the_clock() -> Any:
     """An expired value is removed although the wall clock has jumped."""
     wrong = property(lambda self: max(0, self._step.now.wall_ms))
     return together(wall_clock_never_overruled(), replaced(RunningTime, "now_ms", wrong))
 
 
-@needs("touch")
+@needs("touch", "lww", "expiring", "good clocks")
 def removal_without_a_comparison() -> Any:
     """An expired value is removed although another replica may hold a renewal."""
     return replaced(Upkeep, "is_compared_since", lambda self, storage_key, since_s: True)
@@ -66,22 +69,26 @@ def pruning_of_live_members() -> Any:
     return replaced(pruning, "spent_slots", lambda entry, actor: [d for d in entry.state.dots() if d.actor == actor])
 
 
+@needs("expiring", "clock_jump", "counter")
 def voiding_that_trusts_the_clock() -> Any:
     """An expired increment is removed although the wall clock has jumped."""
     wrong = replaced(expired_traces, "window_in", lambda item: Window(item.at_ms, item.storage_key, 0, 0))
     return together(wall_clock_never_overruled(), wrong)
 
 
+@needs("expiring", "clock_jump", "set")
 def member_removal_that_trusts_the_clock() -> Any:
     """An expired member or sibling is removed although the wall clock has jumped."""
     return together(wall_clock_never_overruled(), replaced(Ends, "of", lambda self, expires_ms: 0))
 
 
+@needs("expiring", "clock_jump", "set", "three replicas")
 def removal_of_the_members_of_other_nodes() -> Any:
     """A node removes an expired member or sibling whose time to live only its writer knows."""
     return replaced(ExpiringMembers, "own_expiries", lambda self, entry: {**entry.own_expiries})
 
 
+@needs("deltas", "good clocks", "rwset")
 def pruning_that_leaves_the_losers() -> Any:
     """Of a removed member or field, only one of the concurrent writes is pruned."""
     removals = pruning.lasting_removals

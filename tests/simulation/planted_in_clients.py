@@ -39,6 +39,7 @@ def retry_that_names_no_node() -> Any:
     return replaced(Write, "_note_unknown", wrong)
 
 
+@needs("kill", "lossy", "many calls")
 def write_that_is_given_up_as_not_done() -> Any:
     """The caller of a write gets the outcome of its last try, whatever the tries before have done."""
     return replaced(Write, "verdict", lambda self, error: error)
@@ -55,11 +56,13 @@ def late_timeout_taken_for_a_refusal() -> Any:
     return replaced(NodeLink, "_take_late_answer", wrong)
 
 
+@needs("data centers", "no data loss", "many calls")
 def session_that_takes_any_answer() -> Any:
     """A session does not compare what it reads with what it has seen."""
     return replaced(Observations, "is_shown", lambda self, identity, context, generation=None: True)
 
 
+@needs("data centers", "no data loss", "kill", "many calls")
 def session_that_forgets_when_it_moves() -> Any:
     """An answer of another data center than the preferred one is taken as it is."""
     part_ended = SessionRead.part_ended
@@ -91,11 +94,13 @@ def linearizable_call_that_fails_over() -> Any:
     return replaced(Routing, "route", wrong)
 
 
+@needs("counter", "slow fsyncs", "many calls")
 def write_of_unknown_fate_repeated_elsewhere() -> Any:
     """A write that may have been applied is carried out again in another data center, whatever its type."""
     return replaced(Write, "_is_repeatable", True)
 
 
+@needs("no data loss", "many calls")
 def watch_token_that_names_what_was_fetched() -> Any:
     """A watch continues after the pages that were fetched, read or not."""
     answered = Group.answered
@@ -107,6 +112,7 @@ def watch_token_that_names_what_was_fetched() -> Any:
     return replaced(Group, "answered", wrong)
 
 
+@needs("watchers", "one partition", "kill", "no data loss")
 def watch_that_leaves_partitions_behind() -> Any:
     """Of the partitions whose replica was lost, the first is followed nowhere any more."""
     lost = Subscription.lost
@@ -118,6 +124,7 @@ def watch_that_leaves_partitions_behind() -> Any:
     return replaced(Subscription, "lost", wrong)
 
 
+@needs("hot_keys", "many calls")
 def read_joins_a_request_that_was_sent() -> Any:
     """A read of a hot key takes the answer to a request that was on its way before the read began."""
     close, answered, failed = SharedRead.close, SharedRead.answered, SharedRead.failed

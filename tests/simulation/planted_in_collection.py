@@ -13,6 +13,7 @@ from crdtkv.node.tombstone_gc.barriers import PASSED, Barrier, Barriers
 from crdtkv.node.tombstone_gc.collector import Collector
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def tombstones_collected_by_time_only() -> Any:
@@ -38,11 +39,13 @@ def tombstones_collected_without_those_that_are_down() -> Any:
     )
 
 
+@needs("collects", "good clocks", "no data loss", "delete")
 def collected_counters_reused() -> Any:
     """A node goes on under its name after it has dropped an entry with dots of its own: it counts from 1 again."""
     return replaced(Replica, "renew_actor", lambda self: None)
 
 
+@needs("spare nodes", "good clocks", "many calls")
 def collection_that_ignores_a_hint() -> Any:
     """A node agrees to a tombstone although it holds a hint for the key, whose target has not received the delete."""
 
@@ -72,6 +75,7 @@ def collection_without_fences() -> Any:
     return replaced(CollectionFence, "refuses", lambda self, sent_under: False)
 
 
+@needs("good clocks", "no data loss", "stream_redeliver")
 def collection_with_fences_too_close() -> Any:
     """A tombstone goes with the next fence, under which messages from before the barrier are still applied.
 
@@ -97,6 +101,7 @@ def barrier_that_passes_at_once() -> Any:
     return replaced(Barrier, "advance", wrong)
 
 
+@needs("spare nodes", "good clocks", "many calls")
 def only_replicas_vote() -> Any:
     """A node that keeps hints answers roll calls, but does not ask to vote on batches."""
     return together(
@@ -110,6 +115,7 @@ def rewritten_key_stays_queued() -> Any:
     return replaced(TombstoneQueue, "remove", lambda self, storage_key, at_ms: None)
 
 
+@needs("good clocks", "wipe")
 def fence_of_a_lost_disk_begins_anew() -> Any:
     """A node that has lost its disk applies all messages, until it hears of the fence."""
 

@@ -10,6 +10,7 @@ from crdtkv.node.conditional.service import ConditionalService
 from crdtkv.quorum.tally import tally_of
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
 def unfinished_proposal_ignored() -> Any:
@@ -17,11 +18,13 @@ def unfinished_proposal_ignored() -> Any:
     return replaced(Findings, "unfinished", property(lambda self: None))
 
 
+@needs("three replicas", "no data loss", "links", "lossy")
 def promises_broken() -> Any:
     """An acceptor takes part in any ballot."""
     return replaced(Acceptor, "_promise_for", lambda self, key: (0, 0))
 
 
+@needs("three replicas", "no data loss", "links", "lossy")
 def decided_by_one_vote() -> Any:
     """A proposer that has a majority of promises needs one vote only."""
     right = Round._begin
@@ -39,6 +42,7 @@ def earlier_attempt_not_recognized() -> Any:
     return replaced(Decision, "_effect_of", lambda self, operation_id: None)
 
 
+@needs("three replicas", "no data loss", "links", "lossy")
 def denied_attempt_left_alive() -> Any:
     """A retry reports a failed condition, while its first attempt may still be proposed or recovered."""
     return together(
@@ -47,12 +51,14 @@ def denied_attempt_left_alive() -> Any:
     )
 
 
+@needs("three replicas", "no data loss", "links", "lossy")
 def own_entry_trusted() -> Any:
     """A proposer ignores the entries in the promises."""
     right = Findings.add
     return replaced(Findings, "add", lambda self, node, row: right(self, node, [None, *row[1:]]))
 
 
+@needs("three replicas", "no data loss", "links", "lossy")
 def open_proposals_never_settled() -> Any:
     """A proposal stays on disk until its key is written again."""
     return replaced(ConditionalService, "_sweep", lambda self, now_s: setattr(self, "_sweep_at_s", now_s + 1))

@@ -13,7 +13,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("three replicas", "no data loss")
+@needs("three replicas", "no data loss", "lossy", "slow links", "many calls")
 def digest_read_that_needs_one_answer_less() -> Any:
     """A digest read counts one replica more than has answered."""
     begin = DigestReads._begin
@@ -24,11 +24,13 @@ def digest_read_that_needs_one_answer_less() -> Any:
     return replaced(DigestReads, "_begin", wrong)
 
 
+@needs("three replicas", "no data loss", "lossy", "slow links", "many calls")
 def replica_that_finds_no_difference() -> Any:
     """A replica answers that it holds all entries as the coordinator does."""
     return replaced(replica_reads, "DigestReply", lambda number, _: DigestReply(number, []))
 
 
+@needs("three replicas", "slow fsyncs", "many calls")
 def digest_of_what_is_not_durable() -> Any:
     """A replica compares entries that could still be lost."""
     compare = ReplicaReads.compare
@@ -45,6 +47,7 @@ def digest_of_what_is_not_durable() -> Any:
     return replaced(ReplicaReads, "compare", wrong)
 
 
+@needs("three replicas", "no data loss", "lossy", "slow links", "many calls")
 def digest_read_that_shows_all() -> Any:
     """A coordinator shows its own entries, whatever the other replicas hold."""
     conclude = DigestReadCall._conclude

@@ -11,6 +11,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
+@needs("geo levels")
 def acknowledged_when_this_data_center_has_it() -> Any:
     """A write at a level of several data centers does not wait for the others."""
 
@@ -22,6 +23,7 @@ def acknowledged_when_this_data_center_has_it() -> Any:
     return replaced(SpanningWrite, "here", wrong)
 
 
+@needs("geo levels", "three replicas", "slow links")
 def acknowledged_when_the_others_have_it() -> Any:
     """A write at a level of several data centers does not wait for its own."""
     elsewhere = SpanningWrite.elsewhere
@@ -33,6 +35,7 @@ def acknowledged_when_the_others_have_it() -> Any:
     return replaced(SpanningWrite, "elsewhere", wrong)
 
 
+@needs("geo levels", "three data centers")
 def each_means_one() -> Any:
     """`EACH_QUORUM` and `ALL` wait for one other data center."""
     return replaced(
@@ -40,17 +43,19 @@ def each_means_one() -> Any:
     )
 
 
+@needs("geo levels", "disk_full")
 def refusal_taken_for_a_confirmation() -> Any:
     """A node that could not store a write elsewhere counts."""
     return replaced(RemoteWrite, "take", lambda self, message: True)
 
 
+@needs("geo levels", "three replicas", "slow links")
 def one_replica_elsewhere_is_enough() -> Any:
     """Another data center confirms what one of its replicas has."""
     return replaced(RemoteService, "_required", lambda self, key, is_for_all: 1)
 
 
-@needs("data centers", "EACH_QUORUM", "no data loss")
+@needs("geo levels", "no data loss")
 def entries_from_elsewhere_not_merged() -> Any:
     """A read at a level of several data centers drops what the others hold."""
     take = RemoteRead.take

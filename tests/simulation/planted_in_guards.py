@@ -12,7 +12,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("three replicas", "no data loss")
+@needs("guarded", "three replicas", "no data loss", "lossy", "slow links")
 def guard_without_a_read() -> Any:
     """A coordinator checks a guard against its own entry, which may lack acknowledged writes."""
     right = MutationFlow._read_first
@@ -25,6 +25,7 @@ def guard_without_a_read() -> Any:
     )
 
 
+@needs("guarded")
 def guard_that_ignores_offers() -> Any:
     """A guard does not see the tentative writes on which its own write is made."""
 
@@ -35,6 +36,7 @@ def guard_that_ignores_offers() -> Any:
     return replaced(Offers, "check_guard", wrong)
 
 
+@needs("guarded", "no data loss", "lossy")
 def guard_failed_by_its_own_write() -> Any:
     """The retry of a guarded write does not look for its first try."""
     right = MutationFlow._find

@@ -31,6 +31,7 @@ def time_of_a_watch_left_behind():
     return replaced(Subscription, "_scan_of", lambda self, mask: b"")
 
 
+@needs("watch", "processes", "no data loss", "three replicas")
 def moved_watch_taken_for_new():
     """The next replica of a watch leaves out dead keys."""
     return replaced(Subscription, "_scan_of", lambda self, mask: scan_from(NEW))
@@ -42,11 +43,13 @@ def time_of_a_watch_stands_still():
     return replaced(LogTimes, "of", lambda self, position: None)
 
 
+@needs("collection", "sessions", "good clocks", "no data loss")
 def session_that_waits_for_a_collected_write():
     """A session never forgets."""
     return replaced(Observations, "forget", lambda self, identity, forgotten: None)
 
 
+@needs("many calls")
 def late_write_taken_for_forgotten():
     """A write that a replica lacks counts as collected."""
     return replaced(Forgotten, "_ask", lambda self, search, nodes, actors, rounds_left: self._end(search, actors))

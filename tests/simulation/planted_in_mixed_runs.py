@@ -17,11 +17,13 @@ from .planting import Bug, replaced, together
 from .traits import needs
 
 
+@needs("modify", "cancels", "races")
 def turn_kept_for_a_caller_that_has_gone() -> Any:
     """A proposer ignores withdrawals."""
     return replaced(Proposer, "withdraw", lambda self, key, withdrawal: None)
 
 
+@needs("locks", "cancels")
 def lock_renewed_without_a_holder() -> Any:
     """A block whose caller is canceled keeps its lease."""
     right = Acquire.cancel
@@ -33,7 +35,7 @@ def lock_held_beyond_its_lease() -> Any:
     return replaced(Lease, "is_held", lambda self, now: self.token is not None)
 
 
-@needs("wrong clock", "three replicas")
+@needs("wrong clock", "three replicas", "ttl")
 def wall_clock_never_overruled() -> Any:
     """A node stamps and expires by its own wall clock."""
     return replaced(AgreedTime, "at", lambda self, now: now)

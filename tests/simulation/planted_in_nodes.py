@@ -46,7 +46,7 @@ def ack_before_flush() -> Any:
     return replaced(SimNode, "_carry_out", wrong)
 
 
-@needs("wipe")
+@needs("wipe", "many calls")
 def incarnation_reused_after_a_wipe() -> Any:
     """A node's actor is its name: it begins to count anew after its disk was wiped."""
 
@@ -56,6 +56,7 @@ def incarnation_reused_after_a_wipe() -> Any:
     return replaced(identity, "establish", wrong)
 
 
+@needs("wipe", "many calls")
 def counter_skipped_instead_of_a_new_incarnation() -> Any:
     """In doubt a node keeps its actor, and continues after the highest counter that another node shows."""
     establish = identity.establish
@@ -160,11 +161,13 @@ def stream_acked_before_applying() -> Any:
     )
 
 
+@needs("three replicas", "no data loss", "lossy", "slow links", "many calls")
 def quorum_read_without_write_back() -> Any:
     """A quorum read returns the merged value, and leaves the replicas as they are."""
     return replaced(GetCall, "_write_back", lambda self, stale, merged: self._finish())
 
 
+@needs("data centers", "stream_wipe", "no comparisons", "no data loss")
 def lost_rows_never_sent_again() -> Any:
     """Nobody looks whether the stream has lost what it took."""
     return replaced(Outbox, "republish_lost", lambda self, datacenter, sent_before: 0)
@@ -211,6 +214,7 @@ def merkle_hash_over_other_bytes() -> Any:
     return replaced(MerkleForest, "changed", wrong)
 
 
+@needs("three replicas", "lossy", "slow links", "many calls")
 def differences_overwritten_instead_of_merged() -> Any:
     """Anti-entropy takes over the other replica's entry as it is."""
     right = AntiEntropy.take
@@ -246,11 +250,13 @@ def hint_deleted_before_the_acknowledgement() -> Any:
     return replaced(HintDelivery, "_deliver", wrong)
 
 
+@needs("three replicas", "deltas", "set", "lossy", "many calls")
 def part_merged_without_its_basis() -> Any:
     """A replica merges a part of an entry although it has not seen what that builds on."""
     return replaced(Replica, "has_seen", lambda self, storage_key, context: True)
 
 
+@needs("three replicas", "wipe", "one lost disk", "many calls")
 def learner_counted_in_a_quorum() -> Any:
     """A node that was wiped answers and counts at once."""
     init = HashRing.__init__
@@ -265,7 +271,7 @@ def learner_counted_in_a_quorum() -> Any:
     return together(replaced(HashRing, "__init__", without_learners), replaced(Enrollment, "_judge", judge))
 
 
-@needs("LINEARIZABLE", "three replicas")
+@needs("LINEARIZABLE", "three replicas", "slow links")
 def linearizable_write_in_one_phase() -> Any:
     """A linearizable write takes its timestamp from its own clock, without reading a majority first."""
     return _as_linearizable(is_linearizable=False)

@@ -9,6 +9,7 @@ from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.wire.client_messages import MutateRequest
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
 def forwarded_retry_done_without_asking() -> Any:
@@ -20,6 +21,7 @@ def forwarded_retry_done_without_asking() -> Any:
     return replaced(RemoteForwarding, "_retried", wrong)
 
 
+@needs("pause", "counter", "many calls")
 def forwarded_operation_begun_at_any_time() -> Any:
     """The node of another data center does not know until when it may begin an operation."""
     return replaced(remote_forwarding, "to_clock_of", lambda request, ahead_s: request._replace(begin_by_ms=0))

@@ -10,18 +10,19 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("power_loss", "three replicas")
+@needs("power_loss", "three replicas", "slow fsyncs", "many calls")
 def actor_continued_after_a_power_loss() -> Any:
     """A node counts on from what its disk still has."""
     return replaced(WriteActor, "power_lost", lambda self, step, wall_ms: None)
 
 
+@needs("bcounter", "power_loss", "three replicas", "slow fsyncs")
 def rights_used_before_the_fsync() -> Any:
     """A decrement of a bounded counter is sent to other replicas before it is durable where it was made."""
     return replaced(ClientWrite, "is_exclusive", False)
 
 
-@needs("power_loss", "three replicas")
+@needs("power_loss", "three replicas", "slow fsyncs", "many calls")
 def forgotten_operation_counts_as_unknown() -> Any:
     """After a power loss a node says that it has not seen an operation which others may have of it."""
     return replaced(Operations, "vouches", True)

@@ -20,11 +20,12 @@ from .planting import Bug, replaced, together
 from .traits import needs
 
 
+@needs("three replicas", "register", "lossy", "many calls", "no data loss")
 def read_repair_that_supersedes() -> Any:
     """Read repair requests that replicas drop versions older than the newest value it has read."""
 
-    def wrong(number: int, key: bytes, merged: bytes, _: int, **more: Any) -> WriteReplica:
-        return WriteReplica(number, key, merged, Entry.from_bytes(merged).state.newest(), **more)
+    def wrong(number: int, key: bytes, merged: bytes, _: int, *basis: Any, **more: Any) -> WriteReplica:
+        return WriteReplica(number, key, merged, Entry.from_bytes(merged).state.newest(), *basis, **more)
 
     return replaced(reading, "WriteReplica", wrong)
 
@@ -92,6 +93,7 @@ def write_of_a_fallback_never_sent_elsewhere() -> Any:
     return replaced(LocalCopy, "accept_hint", wrong)
 
 
+@needs("many calls")
 def fallback_goes_on_under_its_name() -> Any:
     """A fallback coordinator mints dots under the same actor after it has dropped a key: it counts from 1 again."""
     return replaced(LocalCopy, "hint_delivered", lambda self, hint: None)

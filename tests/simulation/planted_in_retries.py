@@ -28,6 +28,7 @@ def operations_not_kept() -> Any:
     return replaced(Operations, "note", note)
 
 
+@needs("three replicas", "pause", "no data loss", "counter", "many calls")
 def begun_after_its_time() -> Any:
     """A node begins an operation whose client has long gone on elsewhere."""
     make = MutationFlow._make
@@ -39,12 +40,13 @@ def begun_after_its_time() -> Any:
     return replaced(MutationFlow, "_make", wrong)
 
 
+@needs("three replicas", "no data loss", "slow links", "lossy", "many calls")
 def fenced_offer_accepted() -> Any:
     """A replica accepts an attempt that it has fenced, so the operation is applied twice."""
     return replaced(AttemptService, "refusal", lambda self, key, guarded: "")
 
 
-@needs("three replicas", "no data loss")
+@needs("three replicas", "no data loss", "slow links", "lossy", "many calls")
 def offer_kept_by_its_coordinator() -> Any:
     """A coordinator stores a put that no replica has accepted, so the value returns after its retry was replaced."""
     make = Offers.make
@@ -58,12 +60,13 @@ def offer_kept_by_its_coordinator() -> Any:
     return replaced(Offers, "make", wrong)
 
 
-@needs("three replicas", "restart")
+@needs("three replicas", "restart", "slow links", "many calls")
 def offers_forgotten_at_a_restart() -> Any:
     """A restarted node does not know which dots it has offered."""
     return replaced(OpenOffers, "_load", lambda self, keys: None)
 
 
+@needs("data centers", "no data loss", "many calls")
 def session_that_forgets_its_writes() -> Any:
     """A session remembers what it has read only."""
 

@@ -11,6 +11,7 @@ from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.replica.replica import Replica
 
 from .planting import Bug, replaced
+from .traits import needs
 
 
 def ring_changed_without_joint_quorums() -> Any:
@@ -18,6 +19,7 @@ def ring_changed_without_joint_quorums() -> Any:
     return replaced(Replicas, "joint", lambda self, required: None)
 
 
+@needs("slow links", "many calls")
 def pending_replica_counted() -> Any:
     """A replica that is being filled counts in quorums."""
     right = ClusterView._find_replicas
@@ -43,12 +45,14 @@ def shard_dropped_before_the_handover() -> Any:
     return replaced(HandoverCall, "start", wrong)
 
 
+@needs("slow links", "many calls")
 def former_entries_taken_for_held() -> Any:
     """A home replica tells a former one that it holds all entries of a page."""
     check = ShardPages.check
     return replaced(ShardPages, "check", lambda self, node, request: check(self, node, request._replace(digests=b"")))
 
 
+@needs("slow links", "many calls")
 def copied_entry_stored_over_a_write() -> Any:
     """A new replica stores an entry of a page as it is, although a write of the key has arrived before."""
 
@@ -64,6 +68,7 @@ def copied_entry_stored_over_a_write() -> Any:
     return replaced(Copying, "_take", taking)
 
 
+@needs("many calls")
 def actor_kept_after_a_shard_is_dropped() -> Any:
     """A node forgets how far it has counted, and counts on under the same actor."""
     return replaced(Replica, "renew_actor", lambda self: None)

@@ -11,8 +11,10 @@ from crdtkv.node.read.paging import PageCall
 from crdtkv.node.replica.key_index import KeyIndex
 
 from .planting import Bug, replaced, together
+from .traits import needs
 
 
+@needs("scan", "one partition", "no data loss", "many calls")
 def scan_that_skips_the_row_at_the_end_of_a_page() -> Any:
     """A full page says that it goes one row further than it does."""
     right = pages.read_page
@@ -68,11 +70,13 @@ def index_that_keeps_the_end_of_a_rewritten_key() -> Any:
     return replaced(KeyIndex, "set_end", wrong)
 
 
+@needs("scan", "data centers", "no data loss", "many calls")
 def scan_that_compares_no_page_with_its_session() -> Any:
     """A session does not read separately what it has seen of a page's keys and the page lacks."""
     return replaced(PartitionScan, "_known_in_page", lambda self, end: [])
 
 
+@needs("move", "data centers", "no data loss", "many calls")
 def session_token_that_drops_a_key() -> Any:
     """A session's token leaves out the key that was seen last."""
     to_token = Seen.to_token

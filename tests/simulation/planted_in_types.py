@@ -50,11 +50,13 @@ def sketch_of_the_last_add() -> Any:
     return replaced(HyperLogLog, "_join", classmethod(lambda cls, one, other: other))
 
 
+@needs("bcounter")
 def decrement_without_rights() -> Any:
     """Nobody looks whether the rights suffice."""
     return replaced(BoundedCounter, "_check_rights", lambda self, owner, amount: None)
 
 
+@needs("bcounter", "data centers")
 def rights_of_the_whole_counter() -> Any:
     """Whoever decrements looks at the value, and not at the rights that are its own."""
     return replaced(BoundedCounter, "rights_of", lambda self, actor: self.value)
@@ -72,7 +74,7 @@ def field_removed_with_all_that_is_beside_it() -> Any:
     return replaced(Map, "apply", wrong)
 
 
-@needs("board")
+@needs("board", "data centers", "many calls")
 def set_score_swallows_increments_beside_it() -> Any:
     """A score is the last one that was set; what was added at the same time does not count."""
     right = Score.__dict__["value"].fget
@@ -83,6 +85,7 @@ def set_score_swallows_increments_beside_it() -> Any:
     return replaced(Score, "value", property(wrong))
 
 
+@needs("board", "data centers", "many calls")
 def board_increment_lost_with_its_slot() -> Any:
     """Of two nodes' increments of one member only one is kept."""
     right = Board.merge
@@ -187,13 +190,13 @@ def remove_that_removes_nothing_elsewhere() -> Any:
     return replaced(AddWinsSet, "apply", wrong)
 
 
-@needs("touch")
+@needs("touch", "lww", "expiring", "good clocks")
 def touch_that_counts_as_a_write() -> Any:
     """A touch takes the time of its own, as another put would: the value wins against a delete that came after it."""
     return replaced(Winner, "touched_by", lambda self, event: Winner(event.timestamp, event.dot, self.value))
 
 
-@needs("set_expiry")
+@needs("set_expiry", "many calls", "no data loss")
 def write_that_drops_the_cutoff() -> Any:
     """A write to a live key removes its expiry."""
     return replaced(deltas, "inherited", lambda cutoffs, dot, context: {})

@@ -17,7 +17,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("watchers", "short log")
+@needs("watchers", "short log", "no data loss", "many calls")
 def log_forgets_without_a_floor() -> Any:
     """The change log drops its oldest entries without a higher floor."""
     forget = ChangeLog._forget_oldest
@@ -68,7 +68,7 @@ def number_taken_after_the_scan() -> Any:
     return replaced(Watching, "_tell_stored", wrong)
 
 
-@needs("watchers")
+@needs("watchers", "slow fsyncs", "power_loss")
 def told_before_flush() -> Any:
     """A watcher receives a change before the fsync."""
     when_durable = Effects.send_when_durable
@@ -79,7 +79,7 @@ def told_before_flush() -> Any:
     return replaced(Effects, "send_when_durable", wrong)
 
 
-@needs("watchers", "one lost disk")
+@needs("watchers", "wipe", "one lost disk", "three replicas")
 def watchers_told_by_a_learner() -> Any:
     """A node that does not count answers watchers."""
 

@@ -1,7 +1,6 @@
 """The nightly pass: outcomes, deadline, resumption and exit status."""
 
 import math
-from itertools import islice
 
 import pytest
 
@@ -9,10 +8,9 @@ from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import MIXED, pairs_of
 from crdtkv.sim.runs.runner import Verdict
 
-from . import night, night_progress
+from . import night, night_progress, traits
 from .night_progress import Progress, fingerprint
 from .scripts import script
-from .traits import needs, seeds_for
 
 BUG = "ack_before_flush"
 
@@ -70,11 +68,13 @@ def test_an_interrupted_pass_continues_with_the_next_seed(seeds, tmp_path):
     assert seeds == [*range(100, 108), 100, *range(108, 116), 101]
 
 
-def test_a_bug_is_searched_only_in_plans_that_have_what_it_needs():
-    with_sketches = [seed for seed in range(30) if "hll" in dict(Plan.draw(seed).keys)]
-    assert 0 < len(with_sketches) < 10
-    bug = needs("hll", "get")(lambda: None)
-    assert [*islice(seeds_for(bug, "", 0), len(with_sketches))] == with_sketches
+def test_a_search_begins_with_small_plans_that_have_what_the_bug_needs(monkeypatch):
+    monkeypatch.setattr(traits, "DRAWS", 30)
+    seeds = [*traits.seeds_for(traits.needs("three replicas")(lambda: None), "", 0)]
+    first, last = (Plan.draw(seed).shape for seed in (seeds[0], seeds[-1]))
+    assert sorted(seeds) == [*range(30)]
+    assert first.replicas >= 3 > last.replicas
+    assert first.datacenters * first.nodes < last.datacenters * last.nodes
 
 
 def test_a_failed_command_is_not_repeated_until_it_passes():
@@ -93,7 +93,9 @@ def test_a_change_of_the_code_discards_all_results_but_the_seeds_to_try_first(tm
     before.save_seeds()
     source.write_text("A = 2")
     progress = Progress.resume(path, fingerprint(tmp_path), 50)
-    assert (progress.outcomes, progress.runs, night.next_seeds(progress, BUG)[:3]) == ({}, 0, [7, 50, 51])
+    assert (progress.outcomes, progress.runs, night.next_seeds(progress, BUG)) == ({}, 0, [7])
+    progress.searched[BUG] = 1
+    assert night.next_seeds(progress, BUG)[:2] == [50, 51]
 
 
 def test_a_complete_pass_is_followed_by_one_with_fresh_seeds(tmp_path):

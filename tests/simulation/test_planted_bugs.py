@@ -8,7 +8,7 @@ from crdtkv.sim.runs.runner import run_plan
 from .planted_bugs import BUGS, CLASSES_OF, MISFITS
 from .planting import replaced
 from .scripts import call, script
-from .traits import seeds_for
+from .traits import profile_of
 
 pytestmark = pytest.mark.interpreted
 
@@ -39,7 +39,8 @@ def test_a_bug_can_be_planted(bug):
     with bug():
         verdict = run_plan(PLAN)
     assert verdict.invariant not in MISFITS, verdict.failure
-    assert next(seeds_for(bug, CLASSES_OF.get(bug, ""), 0)) < 500, "few plans have what it needs"
+    for trait in getattr(bug, "needs", ()):
+        assert any(trait in profile_of(seed, CLASSES_OF.get(bug, ""))[1] for seed in range(200)), trait
     if bug.__name__ in DETECTED:
         assert verdict.invariant == DETECTED[bug.__name__]
 

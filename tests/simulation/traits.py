@@ -1,12 +1,17 @@
-"""The traits of a plan. A bug is searched only in plans that have what it needs, since drawing one costs little."""
+"""The traits of a plan. Drawing one costs little, so the search for a bug begins with small plans that suit it."""
 
 from functools import cache
 
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.shape import NO_COMPARISONS_S, Shape
+from crdtkv.sim.plan.workload import GEO_LEVELS
 
-#: No search draws more plans than this.
-DRAWS_MAX = 50_000
+#: A search chooses among this many plans.
+DRAWS = 2_000
+#: A plan that lacks a trait ranks like one that takes this many times as long.
+PENALTY = 4
+#: The simulated time around the faults of a run, roughly.
+OVERHEAD_S = 15
 
 
 def needs(*traits):
@@ -20,19 +25,42 @@ def needs(*traits):
 
 
 def seeds_for(bug, fault_class, first_seed):
-    """Yield the seeds of the plans that have what a bug needs."""
-    for seed in range(first_seed, first_seed + DRAWS_MAX):
-        if not hasattr(bug, "needs") or bug.needs <= traits_of(seed, fault_class):
-            yield seed
+    """Yield seeds, the most promising first."""
+    seeds = range(first_seed, first_seed + DRAWS)
+
+    def rank(seed):
+        cost, traits = profile_of(seed, fault_class)
+        return cost * PENALTY ** len(bug.needs - traits)
+
+    yield from sorted(seeds, key=rank) if hasattr(bug, "needs") else seeds
 
 
 @cache
-def traits_of(seed, fault_class):
-    """Return a plan's switches, its kinds of incidents, the types, kinds and levels of its calls, and its shape."""
+def profile_of(seed, fault_class):
+    """Return the relative cost of a run, and its traits."""
     plan = Plan.draw(seed, fault_class)
-    shape = plan.shape
+    return plan.shape.datacenters * plan.shape.nodes * (plan.seconds + OVERHEAD_S), _traits_of(plan)
+
+
+def _traits_of(plan):
+    """Return a plan's switches, its kinds of incidents, the types, kinds and levels of its calls, and its shape."""
+    shape, weather, calls = plan.shape, plan.weather, plan.calls
     of_shape = {
         "data centers": shape.datacenters > 1,
+        "three data centers": shape.datacenters > 2,
+        "spare nodes": shape.nodes > shape.replicas,
+        "one partition": shape.partitions == 1,
+        "deltas": not shape.whole_entry_bytes,
+        "large batches": shape.batch_max > 3,
+        "restores": shape.restore_share > 0.1,
+        "collects": plan.collects,
+        "lossy": weather.loss > 0.03,
+        "slow links": weather.delay_max_s >= 0.1,
+        "slow fsyncs": weather.fsync_max_s >= 0.2,
+        "many calls": sum(call.level != "LINEARIZABLE" for call in calls) > 50,
+        "geo levels": sum(call.level in GEO_LEVELS for call in calls) > 15,
+        "guarded": sum(bool(call.guard) for call in calls) > 8,
+        "expiring": sum(call.ttl_ms > 0 for call in calls) > 5,
         "three replicas": shape.replicas >= 3,
         "no data loss": not plan.loses_data,
         "one lost disk": plan.lost_disks == 1,
@@ -47,5 +75,5 @@ def traits_of(seed, fault_class):
     return frozenset(plan.switches).union(
         (name for name, holds in of_shape.items() if holds),
         (incident.kind for incident in plan.incidents),
-        *((call.type, call.kind, call.level) for call in plan.calls),
+        *((call.type, call.kind, call.level) for call in calls),
     )
