@@ -107,6 +107,7 @@ class Board(Parts[bytes, Score]):
     def ranked(self, by_text: bool) -> Ranking:
         """Return the visible members in one of the two orders."""
         if by_text not in self._rankings:
+            self.passes += 1
             self._rankings[by_text] = Ranking(by_text).changed((), _shown(self.scores.items()))
         return self._rankings[by_text]
 
@@ -116,6 +117,7 @@ class Board(Parts[bytes, Score]):
         if count > LEADERS // 2 or False in self._rankings or chunked is None:
             return self.ranked(False)
         if self._leaders is None or len(self._leaders) < count:
+            self.passes += 1
             shown: list[Scored] = []
             for chunk in chunked.chunks:
                 scores = chunk.passing_states()  # before `keys` opens the chunk

@@ -69,6 +69,7 @@ class Map(Parts[Field, CausalState]):
     def name_count(self) -> int:
         """The number of distinct names among the visible fields."""
         if self._name_count is None:
+            self.passes += 1
             self._name_count = len({field.name for field, state in self.fields.items() if not state.is_empty})
         return self._name_count
 

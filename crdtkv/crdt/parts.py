@@ -61,7 +61,7 @@ class Parts(Generic[K, S]):
 
     #: The number of items of a part in the wire form.
     part_width: ClassVar[int] = 2
-    __slots__ = ("_ceiling", "_count", "_encoded", "_index", "_latest", "lasting", "parts", "unexpired")
+    __slots__ = ("_ceiling", "_count", "_encoded", "_index", "_latest", "lasting", "parts", "passes", "unexpired")
 
     def __init__(self, parts: Mapping[K, S] | None = None) -> None:
         self.parts: Mapping[K, S] = parts or {}
@@ -73,6 +73,8 @@ class Parts(Generic[K, S]):
         #: Kept here for `expiries` and `queries`, so that they live as long as the state.
         self.lasting: Lasting | None = None
         self.unexpired: Unexpired | None = None
+        #: How often all parts were counted or ranked.
+        self.passes = 0
 
     @property
     def is_blank(self) -> bool:
@@ -94,6 +96,7 @@ class Parts(Generic[K, S]):
     def count(self) -> int:
         """The number of parts that a reader sees."""
         if self._count is None:
+            self.passes += 1
             parts = self.parts
             if isinstance(parts, PartChunks):
                 self._count = sum([sum(map(self._is_shown, chunk.passing_states())) for chunk in parts.chunks])

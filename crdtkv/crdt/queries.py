@@ -34,7 +34,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import expiries_of, next_expiry
 from crdtkv.crdt.map import ANY_TYPE, FIELD_TYPES, Field, Map, path_of
 from crdtkv.crdt.parts import Parts, Unexpired
-from crdtkv.crdt.ranking import is_bound
+from crdtkv.crdt.ranking import Ranking, is_bound
 from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.errors import InvalidRequest
 
@@ -122,6 +122,19 @@ def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     return _expiry(entry, now) if query.kind == "expiry" else _of_collection(entry, query, now)
 
 
+def prepare(entry: Entry, query: Query, now: HybridTimestamp) -> bool:
+    """Compute the count or ranking that a valid query needs; return whether that took a pass over the collection."""
+    if query.kind not in ("size", "names", "rank", "count", "range"):
+        return False
+    state: Parts[Any, Any] = _unexpired(entry, _state_at(entry.state, query.path), now)
+    before = state.passes
+    if isinstance(state, Board) and query.kind == "range":
+        _ranking_for(state, query.arguments)  # the slice is not kept
+    else:
+        _of_collection(entry, query, now)
+    return state.passes > before
+
+
 def _of_collection(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     state: Any = _state_at(entry.state, query.path)
     kind, arguments = query.kind, query.arguments
@@ -198,10 +211,14 @@ def _top_length(arguments: tuple[Any, ...]) -> int:
     return (arguments[4] or 0) if is_top and 0 <= (arguments[3] or 0) <= (arguments[4] or 0) else 0
 
 
+def _ranking_for(board: Board, arguments: tuple[Any, ...]) -> Ranking:
+    top = _top_length(arguments)
+    return board.leading(top) if top > 0 else board.ranked(arguments[0] != HIGHEST_FIRST)
+
+
 def _range(board: Board, arguments: tuple[Any, ...]) -> object:
     """Answer `count`, or `range` if the arguments include a slice."""
-    top = _top_length(arguments)
-    ranking = board.leading(top) if top > 0 else board.ranked(arguments[0] != HIGHEST_FIRST)
+    ranking = _ranking_for(board, arguments)
     first, end = ranking.span(arguments[1], arguments[2])
     if len(arguments) == 3:
         return end - first

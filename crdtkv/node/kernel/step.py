@@ -35,6 +35,8 @@ class Step:
         self.arrived_bytes = 0
         #: The entries that were read from the store into the cache, over all steps.
         self.loaded = 0
+        #: The size of the collections that were loaded, counted or ranked, over all steps.
+        self.parsed_bytes = 0
         #: The counters over all steps.
         self.stats = Stats()
         self.times = RequestTimes(slow_s)

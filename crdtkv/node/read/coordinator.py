@@ -16,7 +16,7 @@ from functools import partial
 
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.queries import Query, query_from_wire
+from crdtkv.crdt.queries import Query, prepare, query_from_wire
 from crdtkv.crdt.visibility import is_visible_at
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, StaleReplica, Unavailable
 from crdtkv.node.geo_rpc.remote_calls import RemoteQuorums
@@ -137,6 +137,7 @@ class Coordinator:
             is_alone = required == 1 and not level.spans_datacenters and not level.is_linearizable
             if is_alone and cluster.standing.reads and cluster.answers_alone(key.shard):
                 entry = entries.get(key.storage_key)
+                self._prepare(key, query)
                 self._answer_query(requester, key, query, entry, entries.commits.is_durable(key.storage_key))
                 self._background.answered([key.identity], 0, 1)
             else:
@@ -242,12 +243,20 @@ class Coordinator:
         self._router.check_filled(required)
         self._router.check_load()
         self._router.hold_entry(requester, key)
+        if query is not None:
+            self._prepare(key, query)
         deadline_s = deadline_of(requester, timeout_ms)
         read = ClientRead(requester, key, level.is_sloppy, required, deadline_s, self._cluster.epoch, generation, query)
         if level.spans_datacenters:
             self._get_everywhere(read, level)
         elif not self._digest_reads.add(read, self):
             self.read_in_full(read)
+
+    def _prepare(self, key: PlacedKey, query: Query) -> None:
+        """Do the long part of a query now, where `admission` sees it: other replicas answer many reads at once."""
+        entry = self._replica.entries.cached_collection(key.storage_key)
+        if entry is not None and prepare(entry, query, self._replica.expiry_now):
+            self._step.parsed_bytes += entry.size
 
     def _get_everywhere(self, read: ClientRead, level: ConsistencyLevel) -> None:
         """Read a key in other data centers, and merge what they hold here; then read it here at the level."""

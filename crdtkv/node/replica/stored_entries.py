@@ -309,6 +309,7 @@ class StoredEntries:
         if encoded is not None:
             self._step.loaded += 1
             if len(encoded) > TINY_BYTES and encoded.startswith(COLLECTION_HEADS):
+                self._step.parsed_bytes += len(encoded)
                 held = Held(len(encoded), 0, None, False, self._cache.restored(storage_key, encoded), is_examined=False)
             elif encoded.startswith(_REGISTER):  # a read needs only its bytes
                 entry = Entry(None, None, expiries=None, encoded=encoded, type_tag="register", cutoffs=None)

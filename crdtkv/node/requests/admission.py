@@ -55,6 +55,8 @@ CHEAP_UNITS: Final = 32 * WRITE_UNITS
 #: and the two nodes work at the same time. If other work makes steps long, it begins more.
 COLD_READS: Final = 24
 COLD_READS_PER_S: Final = 10_000
+#: Requests that have parsed this much of collections have used up the budget of their step.
+PARSED_BYTES: Final = 64 * 1024
 STEP_LONG_S: Final = 0.05
 STEP_SHORT_S: Final = 0.02
 #: The longest wait of a request; and the units that may always wait, because they are no more than a step or two.
@@ -90,7 +92,7 @@ class Admission(Scheduled):
         self._began_at = 0.0
         #: The reads of this step that have missed the cache.
         self._misses = 0
-        self._begun_units = 0
+        self._begun_units = self._parsed_limit = 0
 
     def __len__(self) -> int:
         """Return the number of waiting requests."""
@@ -125,6 +127,7 @@ class Admission(Scheduled):
         """Begin requests up to the budget; called once per step, after the messages of other nodes."""
         self._learn()
         self._begun_units = self._paced = self._misses = 0
+        self._parsed_limit = self._step.parsed_bytes + PARSED_BYTES
         has_portion, self._is_spent = self._is_spent, False  # a portion may need several steps
         turns = self.queues.turns
         done: list[PeerQueue] = []
@@ -182,7 +185,7 @@ class Admission(Scheduled):
         return self._misses >= COLD_READS and self._misses >= COLD_READS_PER_S * self._step.now.last_step_s
 
     def _fits(self, request: Any, units: int, size: int) -> bool:
-        if self._begun_units < self._budget:
+        if self._begun_units < self._budget and self._step.parsed_bytes < self._parsed_limit:
             return True
         return self._begun_units + units <= CHEAP_UNITS and is_cheap(request, size)
 

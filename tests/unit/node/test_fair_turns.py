@@ -6,10 +6,11 @@ from itertools import count
 
 import pytest
 
+from crdtkv.encoding.cbor import encode_value
 from crdtkv.features import features_of
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import ClientGone, ClientNamed, PeerDown, Received, TopologyChanged
-from crdtkv.node.requests.admission import COLD_READS
+from crdtkv.node.requests.admission import COLD_READS, PARSED_BYTES
 from crdtkv.node.requests.backlog_pace import DELAY_S, LATELY_S, PERIOD_S, PORTION_MAX_S, UNPACED_S
 from crdtkv.wire.client_messages import (
     EntriesReply,
@@ -17,6 +18,8 @@ from crdtkv.wire.client_messages import (
     GetRequest,
     MutateReply,
     MutateRequest,
+    QueryReply,
+    QueryRequest,
     ScanReply,
     ScanRequest,
 )
@@ -228,6 +231,27 @@ def loaded_in_step(cluster, *events):
 
 def test_cold_reads_are_sliced_although_another_client_hits_the_cache(cluster):
     assert loaded_in_step(cluster, read(LIGHT), cold_reads(cluster, 100)) == COLD_READS
+
+
+@pytest.mark.parametrize("level", ["ONE", "LOCAL_QUORUM"])
+@pytest.mark.parametrize("query", [["size"], ["count", 0, 0, 9], ["range", 0, -math.inf, math.inf, 0, 3]])
+def test_large_collections_are_loaded_counted_and_ranked_one_per_step(cluster, level, query):
+    boards = [identity_of("default", "board", str(number)) for number in range(4)]
+    scores = [part for n in range(PARSED_BYTES // 100) for part in (encode_value(f"{n:100}"), n)]
+    for board in boards:
+        cluster.mutate("set", *scores, key=board)
+    cluster.cores["eu-1"].parts.replica.entries.forget_cached()
+
+    def left_after_one_step(*query):
+        requests = [QueryRequest(next(NUMBERS), board, [[], *query], level, 5000) for board in boards]
+        step(cluster, Received(HEAVY, 0, requests))
+        left = waiting(cluster)
+        cluster.answers.clear()
+        drain(cluster)
+        assert sum(isinstance(answer, QueryReply) for answer in cluster.answers) == left
+        return left
+
+    assert [left_after_one_step(*one) for one in (["scores"], ["scores"], query, query)] == [3, 0, 3, 0]
 
 
 def test_a_portion_of_cold_reads_ends_although_it_takes_several_steps(cluster):
