@@ -23,7 +23,7 @@ from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.bucket_changes import STEADY_BUCKET
-from crdtkv.sim.world.generations import emptied_row
+from crdtkv.sim.world.generations import Key, emptied_row
 from crdtkv.sim.world.stored import InvariantViolated
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateReply, MutateRequest
@@ -177,6 +177,14 @@ def test_a_key_may_be_collected_and_rewritten_in_one_step():
     stage.store(CONCURRENT)
     with violates("no-resurrection"):
         stage.store(VALUE, at=stage.homes[1])
+
+
+def test_a_write_has_seen_the_tombstone_that_its_own_step_collects():
+    stage = Stage()
+    stage.store(TOMBSTONE)
+    assert stage.monitors.collecting.dots_gone(stage.node, Key(ROW, 0)) == set()
+    stage.monitors.dropping(stage.node, STORAGE_KEY)
+    assert stage.monitors.collecting.dots_gone(stage.node, Key(ROW, 0)) == {(A, 1), (A, 2)}
 
 
 def test_a_hint_may_be_deleted_once_its_tombstone_has_been_collected():

@@ -217,10 +217,12 @@ class Collecting(Monitor):
             vector=vector, cloud=frozenset(dot for dot in stored.cloud if not self.are_gone(key, [dot]))
         )
 
-    def dots_gone(self, key: Key) -> frozenset[Dot]:
-        """Return all dots of a key that have been collected."""
-        collected = self._collected.get(key, {}).values()
-        return frozenset(dot for one in collected for dot in dots_of(_union({}, one.stored)))
+    def dots_gone(self, node: NodeView, key: Key) -> frozenset[Dot]:
+        """Return all dots of a key that have been collected, or that a node collects in this step."""
+        gone = [one.stored for one in self._collected.get(key, {}).values()]
+        if self.drops(node, key.row) and (value := node.disk.visible(key.row)) is not None:
+            gone.append(parse(value))
+        return frozenset(dot for stored in gone for dot in dots_of(_union({}, stored)))
 
     def completed(self, operation: Operation) -> Operation:
         """Return a read with the contexts of collected tombstones added, any other operation as it is."""

@@ -62,19 +62,19 @@ class OperationLog(Monitor):
             operation.now,
             not operation.event.keeps_losers,
         )
-        self._note(key, made)
+        self._note(node, key, made)
         if key.type_tag == "map" and "delete" in (made.name, *made.arguments[1:2]):
             delta = operation.stored.delta(
                 made.name, operation.arguments, operation.event, operation.seen, now=operation.now
             )
             for part in field_deletes(made, delta.state, plain):
-                self._note(key, part)
+                self._note(node, key, part)
         if "increment" in (made.name, *made.arguments[1:2]):
             # An increment that restarts a reset slot also takes the next dot, which adds nothing.
             delta = operation.stored.delta(made.name, operation.arguments, operation.event, now=operation.now)
             actor, counter = made.dot
             if NodeDot(actor, counter + 1) in delta.context:
-                self._note(key, made._replace(dot=(actor, counter + 1), arguments=(*made.arguments[:-1], 0)))
+                self._note(node, key, made._replace(dot=(actor, counter + 1), arguments=(*made.arguments[:-1], 0)))
 
     def superseded(
         self, node: NodeView, key: PlacedKey, before: HybridTimestamp, dot: NodeDot, context: CausalContext
@@ -83,10 +83,10 @@ class OperationLog(Monitor):
         if parse_identity(key.identity).bucket != DEFAULT_BUCKET:
             return
         held = _dots_in(context) - {dot}
-        self._note(key, Operation((dot.actor, dot.counter), before, SUPERSEDE, (), held, held))
+        self._note(node, key, Operation((dot.actor, dot.counter), before, SUPERSEDE, (), held, held))
 
-    def _note(self, key: PlacedKey, operation: Operation) -> None:
-        gone = self._collecting.dots_gone(Key(rows.data_row(key.storage_key), 0))
+    def _note(self, node: NodeView, key: PlacedKey, operation: Operation) -> None:
+        gone = self._collecting.dots_gone(node, Key(rows.data_row(key.storage_key), 0))
         operation = operation._replace(seen=operation.seen | gone, held=operation.held | gone)
         self._made.setdefault(key.identity, {})[operation.dot] = operation
 
