@@ -9,7 +9,7 @@ from crdtkv.sim.plan.workload import GEO_LEVELS
 #: A search chooses among this many plans.
 DRAWS = 2_000
 #: A plan that lacks a trait ranks like one that takes this many times as long.
-PENALTY = 4
+PENALTY = 10
 #: The simulated time around the faults of a run, roughly.
 OVERHEAD_S = 15
 
