@@ -123,7 +123,7 @@ def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
 
 
 def prepare(entry: Entry, query: Query, now: HybridTimestamp) -> bool:
-    """Compute the count or ranking that a valid query needs; return whether that took a pass over the collection."""
+    """Compute the count or ranking that a valid query needs; return whether that took a pass over many parts."""
     if query.kind not in ("size", "names", "rank", "count", "range"):
         return False
     state: Parts[Any, Any] = _unexpired(entry, _state_at(entry.state, query.path), now)
@@ -132,7 +132,7 @@ def prepare(entry: Entry, query: Query, now: HybridTimestamp) -> bool:
         _ranking_for(state, query.arguments)  # the slice is not kept
     else:
         _of_collection(entry, query, now)
-    return state.passes > before
+    return state.passes > before and state.chunked is not None
 
 
 def _of_collection(entry: Entry, query: Query, now: HybridTimestamp) -> object:
