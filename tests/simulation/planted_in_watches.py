@@ -71,12 +71,13 @@ def number_taken_after_the_scan() -> Any:
 @needs("watchers", "slow fsyncs", "power_loss")
 def told_before_flush() -> Any:
     """A watcher receives a change before the fsync."""
-    when_durable = Effects.send_when_durable
+    when_durable = Effects.send_all_when_durable
 
-    def wrong(self: Effects, peer: Any, message: Any) -> None:
-        (self.send if isinstance(message, WatchReply) else lambda *sent: when_durable(self, *sent))(peer, message)
+    def wrong(self: Effects, peer: Any, messages: Any, weight: int) -> None:
+        is_page = any(isinstance(message, WatchReply) for message in messages)
+        (Effects.send_all if is_page else when_durable)(self, peer, messages, weight)
 
-    return replaced(Effects, "send_when_durable", wrong)
+    return replaced(Effects, "send_all_when_durable", wrong)
 
 
 @needs("watchers", "wipe", "one lost disk", "three replicas")
