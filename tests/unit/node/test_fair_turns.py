@@ -254,11 +254,12 @@ def test_large_collections_are_loaded_counted_and_ranked_one_per_step(cluster, l
     assert [left_after_one_step(*one) for one in (["scores"], ["scores"], query, query)] == [3, 0, 3, 0]
 
 
-def test_counting_a_small_field_of_a_large_map_takes_no_step_of_its_own(cluster):
+def test_ranking_a_small_field_of_a_large_map_takes_no_step_of_its_own(cluster):
     large = identity_of("default", "map", "large")
     cluster.mutate("update", ["lww", b"text"], "put", encode_value(bytes(PARSED_BYTES)), key=large)
-    sizes = [QueryRequest(next(NUMBERS), large, [["board", b"absent"], "size"], "ONE", 5000) for _ in range(4)]
-    effects = step(cluster, Received(HEAVY, 0, sizes))
+    top = [["board", b"absent"], "range", 0, -math.inf, math.inf, 0, 3]
+    requests = [QueryRequest(next(NUMBERS), large, top, "ONE", 5000) for _ in range(4)]
+    effects = step(cluster, Received(HEAVY, 0, requests))
     assert [*map(type, (effects.at_once | effects.held)[HEAVY])] == [QueryReply] * 4
 
 
