@@ -19,7 +19,7 @@ def purge_that_deletes_nothing() -> Any:
     return replaced(Purge, "_delete_entries", lambda self: True)
 
 
-@needs("data centers", "drop", "no data loss")
+@needs("data centers", "drop", "no data loss", "bus_cut")
 def generations_of_other_datacenters_ignored() -> Any:
     """Entries from another data center are applied whether or not their bucket was dropped since."""
     return together(

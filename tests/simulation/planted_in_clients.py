@@ -100,7 +100,7 @@ def write_of_unknown_fate_repeated_elsewhere() -> Any:
     return replaced(Write, "_is_repeatable", True)
 
 
-@needs("no data loss", "many calls")
+@needs("no data loss", "many calls", "rolling_restart")
 def watch_token_that_names_what_was_fetched() -> Any:
     """A watch continues after the pages that were fetched, read or not."""
     answered = Group.answered
@@ -124,7 +124,7 @@ def watch_that_leaves_partitions_behind() -> Any:
     return replaced(Subscription, "lost", wrong)
 
 
-@needs("hot_keys", "many calls")
+@needs("hot_keys", "few keys", "brief", "roomy")
 def read_joins_a_request_that_was_sent() -> Any:
     """A read of a hot key takes the answer to a request that was on its way before the read began."""
     close, answered, failed = SharedRead.close, SharedRead.answered, SharedRead.failed

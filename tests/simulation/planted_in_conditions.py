@@ -18,13 +18,13 @@ def unfinished_proposal_ignored() -> Any:
     return replaced(Findings, "unfinished", property(lambda self: None))
 
 
-@needs("three replicas", "no data loss", "links", "lossy")
+@needs("three replicas", "no data loss", "links", "processes", "slow links")
 def promises_broken() -> Any:
     """An acceptor takes part in any ballot."""
     return replaced(Acceptor, "_promise_for", lambda self, key: (0, 0))
 
 
-@needs("three replicas", "no data loss", "links", "lossy")
+@needs("three replicas", "no data loss", "links", "processes", "slow links")
 def decided_by_one_vote() -> Any:
     """A proposer that has a majority of promises needs one vote only."""
     right = Round._begin
@@ -42,7 +42,7 @@ def earlier_attempt_not_recognized() -> Any:
     return replaced(Decision, "_effect_of", lambda self, operation_id: None)
 
 
-@needs("three replicas", "no data loss", "links", "lossy")
+@needs("three replicas", "no data loss", "links", "processes", "slow links")
 def denied_attempt_left_alive() -> Any:
     """A retry reports a failed condition, while its first attempt may still be proposed or recovered."""
     return together(
@@ -58,7 +58,7 @@ def own_entry_trusted() -> Any:
     return replaced(Findings, "add", lambda self, node, row: right(self, node, [None, *row[1:]]))
 
 
-@needs("three replicas", "no data loss", "links", "lossy")
+@needs("three replicas", "slow links", "slow fsyncs", "kill", "brief")
 def open_proposals_never_settled() -> Any:
     """A proposal stays on disk until its key is written again."""
     return replaced(ConditionalService, "_sweep", lambda self, now_s: setattr(self, "_sweep_at_s", now_s + 1))

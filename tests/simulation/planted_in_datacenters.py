@@ -17,7 +17,7 @@ def added_data_center_forgotten_with_its_bucket() -> Any:
     return replaced(agreement, "joined", lambda found, known: found)
 
 
-@needs("many calls")
+@needs("many calls", "lengthy", "slow fsyncs", "roomy")
 def reads_of_a_data_center_that_is_not_filled() -> Any:
     """A data center answers reads before another one has given it what was written."""
     return replaced(ComparisonMarks, "lacks_entries", lambda self, sharing: False)

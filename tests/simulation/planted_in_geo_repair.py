@@ -10,7 +10,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("data centers", "small outbox", "no comparisons", "no data loss")
+@needs("data centers", "small outbox", "no comparisons", "no data loss", "segments", "bus_cut")
 def mark_cleared_after_the_first_exchange() -> Any:
     """A session counts as done after one exchange, whatever is left."""
     note = Session.note

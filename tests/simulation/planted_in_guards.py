@@ -12,7 +12,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("guarded", "three replicas", "no data loss", "lossy", "slow links")
+@needs("guarded", "three replicas", "no data loss", "cut", "roomy")
 def guard_without_a_read() -> Any:
     """A coordinator checks a guard against its own entry, which may lack acknowledged writes."""
     right = MutationFlow._read_first
@@ -25,7 +25,7 @@ def guard_without_a_read() -> Any:
     )
 
 
-@needs("guarded")
+@needs("guarded", "few keys", "roomy")
 def guard_that_ignores_offers() -> Any:
     """A guard does not see the tentative writes on which its own write is made."""
 

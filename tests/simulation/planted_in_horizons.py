@@ -2,11 +2,11 @@
 
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.subscription import Subscription
-from crdtkv.node.core import NodeCore
 from crdtkv.node.read.forgotten import Forgotten
 from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.watch.log_times import LogTimes
 from crdtkv.node.watch.watching import Watching
+from crdtkv.sim.actors.restorer import Restorer
 from crdtkv.wire.watch_cursor import NEW, scan_from
 
 from .planting import replaced
@@ -31,13 +31,13 @@ def time_of_a_watch_left_behind():
     return replaced(Subscription, "_scan_of", lambda self, mask: b"")
 
 
-@needs("watch", "processes", "no data loss", "three replicas")
+@needs("watch", "collection", "no data loss")
 def moved_watch_taken_for_new():
     """The next replica of a watch leaves out dead keys."""
     return replaced(Subscription, "_scan_of", lambda self, mask: scan_from(NEW))
 
 
-@needs("collection", "watch", "no data loss")
+@needs("collection", "watch", "calm")
 def time_of_a_watch_stands_still():
     """A watch stays as old as its first page."""
     return replaced(LogTimes, "of", lambda self, position: None)
@@ -57,15 +57,14 @@ def late_write_taken_for_forgotten():
 
 @needs("collection", "restore", "no data loss")
 def horizons_hidden_from_a_restore():
-    """The status has no horizons."""
-    right = NodeCore.status
+    """A restore is told of no horizon."""
+    right = Restorer._restore_unless_outdated
 
-    def wrong(self):
-        status = right(self)
-        status["tombstones"]["horizons_ms"] = {}
-        return status
+    def wrong(*arguments):
+        with replaced(Horizons, "of", lambda self, bucket: 0):
+            right(*arguments)
 
-    return replaced(NodeCore, "status", wrong)
+    return replaced(Restorer, "_restore_unless_outdated", wrong)
 
 
 #: Bug: within how many seeds it must be found.

@@ -46,7 +46,7 @@ def ack_before_flush() -> Any:
     return replaced(SimNode, "_carry_out", wrong)
 
 
-@needs("wipe", "many calls")
+@needs("wipe", "many calls", "lengthy", "few keys", "roomy")
 def incarnation_reused_after_a_wipe() -> Any:
     """A node's actor is its name: it begins to count anew after its disk was wiped."""
 
@@ -256,7 +256,7 @@ def part_merged_without_its_basis() -> Any:
     return replaced(Replica, "has_seen", lambda self, storage_key, context: True)
 
 
-@needs("three replicas", "wipe", "one lost disk", "many calls")
+@needs("three replicas", "wipe", "one lost disk", "many calls", "lengthy", "slow links")
 def learner_counted_in_a_quorum() -> Any:
     """A node that was wiped answers and counts at once."""
     init = HashRing.__init__

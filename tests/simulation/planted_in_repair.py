@@ -62,7 +62,7 @@ def learner_promoted_one_partition_early() -> Any:
     return replaced(Enrollment, "_learn", wrong)
 
 
-@needs("one lost disk")
+@needs("one lost disk", "wipe", "lengthy", "many calls", "roomy")
 def learner_promoted_after_the_first_peer() -> Any:
     """A learner counts again when it has compared everything with one of the others."""
     learn = Enrollment._learn
@@ -93,7 +93,7 @@ def write_of_a_fallback_never_sent_elsewhere() -> Any:
     return replaced(LocalCopy, "accept_hint", wrong)
 
 
-@needs("many calls")
+@needs("many calls", "lengthy", "few keys", "roomy")
 def fallback_goes_on_under_its_name() -> Any:
     """A fallback coordinator mints dots under the same actor after it has dropped a key: it counts from 1 again."""
     return replaced(LocalCopy, "hint_delivered", lambda self, hint: None)
@@ -123,7 +123,7 @@ def outbox_row_deleted_on_the_first_confirmation() -> Any:
     return replaced(Outbox, "confirm", wrong)
 
 
-@needs("restored_copy")
+@needs("restored_copy", "lengthy", "many calls", "few keys")
 def restored_copy_whose_incarnation_goes_on() -> Any:
     """A node believes its own directory, whatever starts and commits the topology bucket and its peers remember."""
     remembered = Enrollment.remembered

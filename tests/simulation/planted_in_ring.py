@@ -45,14 +45,14 @@ def shard_dropped_before_the_handover() -> Any:
     return replaced(HandoverCall, "start", wrong)
 
 
-@needs("slow links", "many calls")
+@needs("slow links", "slow fsyncs", "many calls", "lengthy", "roomy")
 def former_entries_taken_for_held() -> Any:
     """A home replica tells a former one that it holds all entries of a page."""
     check = ShardPages.check
     return replaced(ShardPages, "check", lambda self, node, request: check(self, node, request._replace(digests=b"")))
 
 
-@needs("slow links", "many calls")
+@needs("slow links", "slow fsyncs", "many calls", "lengthy", "roomy")
 def copied_entry_stored_over_a_write() -> Any:
     """A new replica stores an entry of a page as it is, although a write of the key has arrived before."""
 

@@ -76,7 +76,7 @@ def scan_that_compares_no_page_with_its_session() -> Any:
     return replaced(PartitionScan, "_known_in_page", lambda self, end: [])
 
 
-@needs("move", "data centers", "no data loss", "many calls")
+@needs("move", "data centers", "few keys", "bus_cut")
 def session_token_that_drops_a_key() -> Any:
     """A session's token leaves out the key that was seen last."""
     to_token = Seen.to_token

@@ -74,7 +74,7 @@ def field_removed_with_all_that_is_beside_it() -> Any:
     return replaced(Map, "apply", wrong)
 
 
-@needs("board", "data centers", "many calls")
+@needs("board", "few keys", "many calls")
 def set_score_swallows_increments_beside_it() -> Any:
     """A score is the last one that was set; what was added at the same time does not count."""
     right = Score.__dict__["value"].fget

@@ -80,7 +80,7 @@ def told_before_flush() -> Any:
     return replaced(Effects, "send_all_when_durable", wrong)
 
 
-@needs("watchers", "wipe", "one lost disk", "three replicas")
+@needs("watchers", "wipe", "three replicas", "slow links")
 def watchers_told_by_a_learner() -> Any:
     """A node that does not count answers watchers."""
 
