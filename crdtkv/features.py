@@ -73,6 +73,8 @@ class Features:
         self.forgotten_actors = version >= 5
         #: Writes that are forwarded to another data center can be tentative (`node.geo_rpc.ring_labels`).
         self.ring_labels = version >= 5
+        #: A replica tells a retry if its only doubt is about its own offer (`node.attempts.earlier_tries`).
+        self.offered_refusals = version >= 5
         #: Nodes tell clients the life of their data center (`ring.lives`), and store who has removed it and which
         #: buckets it lacks.
         self.lives = version >= 5

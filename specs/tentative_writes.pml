@@ -70,7 +70,8 @@ typedef Attempt {
     bool was_offered;       /* its offers are in transit */
     bool is_found;          /* an answer in this phase has the operation's record */
     byte tried;             /* the coordinators of earlier attempts with an unknown outcome */
-    byte answers            /* the replicas that have answered in this phase without a record */
+    byte answers;           /* the replicas that have answered in this phase without a record */
+    byte doubters           /* those that have no record either, but are in doubt about an offer of their own */
 }
 
 Replica replica[4];
@@ -146,6 +147,7 @@ inline recall() {
     if
     :: N.has_record -> K.is_found = true
     :: REMEMBERS && !IS_IN_DOUBT && (!K.is_tentative || N.fence <= k) -> K.answers = K.answers | BIT(n)
+    :: REMEMBERS && K.is_tentative && N.fence <= k -> K.doubters = K.doubters | BIT(n)
     :: else
     fi
 }
@@ -170,7 +172,7 @@ inline settle() {
 
 /* ---- The coordinator ---- */
 
-#define MOVE(a, next) attempt[a].phase = next; attempt[a].answers = 0; attempt[a].is_found = false
+#define MOVE(a, next) attempt[a].phase = next; attempt[a].answers = 0; attempt[a].doubters = 0; attempt[a].is_found = false
 
 /* ALL_BUT_ONE: one home replica may be silent, also of four (attempts/earlier_tries.py, _progress). */
 #ifndef NO_ALL_BUT_ONE
@@ -186,7 +188,14 @@ inline settle() {
 #define TRIED_DENY true
 #endif
 
-#define IS_RULED_OUT (SEVERAL(K.answers & COUNTED(K.ring)) && (IS_FENCED_OFF || TRIED_DENY))
+/* EVERY_HOME: replicas in doubt count only if no home replica is silent (attempts/earlier_tries.py, _is_ruled_out). */
+#ifndef NO_EVERY_HOME
+#define NONE_ACCEPTED (K.doubters && (HOMES(K.ring) & ~(K.answers | K.doubters)) == 0)
+#else
+#define NONE_ACCEPTED (K.doubters && !SEVERAL(HOMES(K.ring) & ~(K.answers | K.doubters)))
+#endif
+
+#define IS_RULED_OUT (NONE_ACCEPTED || (SEVERAL(K.answers & COUNTED(K.ring)) && (IS_FENCED_OFF || TRIED_DENY)))
 #define TARGETS (HOMES(K.ring) & ~BIT(K.coordinator))
 #define LEADS(p) (K.phase == p && K.coordinator == n)
 
@@ -288,6 +297,7 @@ active [ATTEMPTS * 4] proctype participant() {
     :: d_step {
         LEADS(SEARCHING) && !K.is_found && IS_RULED_OUT ->
         if
+        :: SEVERAL(K.doubters & ~K.answers) -> OUTCOME("a retry starts afresh although two replicas are in doubt")
         :: K.tried & ~K.answers -> OUTCOME("a retry starts afresh without the earlier coordinator")
         :: else
         fi;

@@ -22,7 +22,7 @@ TWICE, REFUSED, LOST = "at_most_once", "never_refused_yet_applied", "never_lost"
 UNREACHED = {
     (CONDITIONAL, CHANGING): {"a replica is in doubt"},
     (CONDITIONAL, FIXED): {"the new ring recovers a proposal"},
-    (TENTATIVE, CHANGING): set(),
+    (TENTATIVE, CHANGING): {"a retry starts afresh although two replicas are in doubt"},
     (TENTATIVE, FIXED): set(),
     (COLLECTION, LOST_DISK): set(),
     (COLLECTION, OLD_DISK): set(),
@@ -57,6 +57,7 @@ RULES = [
     (TENTATIVE, "NOTE", CHANGING, TWICE),
     (TENTATIVE, "FORGETFUL", CHANGING, TWICE),
     (TENTATIVE, "ALL_BUT_ONE", CHANGING, TWICE),
+    (TENTATIVE, "EVERY_HOME", CHANGING, TWICE),
     (TENTATIVE, "SAME_RING", CHANGING, TWICE),
     (TENTATIVE, "ASK_TRIED", CHANGING, TWICE),
     (TENTATIVE, "EXPIRY", CHANGING, TWICE),

@@ -5,7 +5,7 @@ from crdtkv.node.attempts.attempt_fences import AttemptFences
 from crdtkv.node.attempts.open_offers import OpenOffers
 from crdtkv.node.attempts.operations import HandedOn, Operations, Record, parsed_record
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import FENCED, IN_DOUBT, OUT_OF_ORDER
+from crdtkv.node.kernel.calls import FENCED, IN_DOUBT, OFFERED, OUT_OF_ORDER
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.storage import rows
@@ -27,6 +27,7 @@ class AttemptService:
         store: Store,
         keys: KeyCheck,
     ) -> None:
+        self._cluster = kernel.cluster
         self._step = kernel.step
         self._local = local
         self._operations = operations
@@ -48,7 +49,10 @@ class AttemptService:
             return known, ""
         if attempt.number and self.is_fenced(attempt):
             return known, FENCED  # its offer could only end in doubt
-        return known, "" if self.vouches(key, attempt) else IN_DOUBT
+        if self.vouches(key, attempt):
+            return known, ""
+        has_fenced = attempt.number > 0 and self._operations.vouches
+        return known, OFFERED if has_fenced and self._cluster.features.offered_refusals else IN_DOUBT
 
     def fence_before(self, attempt: Attempt) -> None:
         """Refuse the attempts before this one from now on, if it is tentative."""
@@ -84,7 +88,7 @@ class AttemptService:
         key, attempt = self._keys.from_peer(request.identity), Attempt(request.operation_id)
         known, refusal = self.recall(key, attempt)
         if refusal:
-            self._step.effects.send(node, Refusal(request.id, refusal, []))
+            self._step.answer(node, Refusal(request.id, refusal, []), is_durable=refusal != OFFERED)
             return
         record, entry = (known.to_bytes(), self._local.read(key)[0]) if known is not None else (b"", None)
         self._step.effects.send_when_durable(node, OperationFound(request.id, record, entry))

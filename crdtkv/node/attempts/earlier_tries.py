@@ -14,7 +14,7 @@ from crdtkv.errors import CrdtkvError, Overloaded, StaleReplica, Unavailable
 from crdtkv.node.attempts.attempt_service import AttemptService
 from crdtkv.node.attempts.operations import HandedOn, Operations, Record, encoded_record, parsed_record
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import Call
+from crdtkv.node.kernel.calls import OFFERED, Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
@@ -23,7 +23,7 @@ from crdtkv.node.replica.own_answers import OwnAnswers
 from crdtkv.quorum.level import majority
 from crdtkv.wire.compat.attempts import Attempt
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import FindOperation, OperationFound
+from crdtkv.wire.node_messages import FindOperation, OperationFound, Refusal
 
 PATIENCE_S = 0.25
 
@@ -44,7 +44,8 @@ class FindCall(Call):
 
     If all attempts were tentative, the search fences them at each node that answers, and one silent home replica does
     not matter. An attempt takes effect only through two of them, its coordinator and one that accepts it. The one that
-    accepts has the record, and a coordinator that is in doubt refuses to answer.
+    accepts has the record, and a coordinator that is in doubt refuses to answer. Several may be in doubt, each about
+    its own offer (`OFFERED`). The search then needs every home replica: if none has the record, none has accepted.
 
     This node fences last, by `ask_own`, and only if its answer completes the search. If the third replica has died, a
     slow coordinator can end its doubt only through this node, which must not refuse its offer in vain.
@@ -86,6 +87,8 @@ class FindCall(Call):
         self._homes = set(self._cluster.replicas(self._key.shard) if attempt.number else ())
         self._suspects = set(tried)
         self._denied: set[str] = set()
+        #: The replicas that would deny the operation, but for an offer of their own.
+        self._offered: set[str] = set()
         self._asked: set[str] = set()
         self.enter()
         self.set_timer(step.now.monotonic_s + PATIENCE_S, "patience")
@@ -99,6 +102,8 @@ class FindCall(Call):
 
     def answered(self, replica: str, message: Message) -> None:
         """Note the answer of a node; end the call if it brings the write."""
+        if isinstance(message, Refusal):  # this node's own
+            self.refused(replica, message.code)
         if not isinstance(message, OperationFound) or replica not in self._asked:
             return
         self._asked.discard(replica)
@@ -112,6 +117,12 @@ class FindCall(Call):
                 return
         self._take(replica, known)
         self._progress()
+
+    def refused(self, replica: str, code: str) -> None:
+        """Note a replica that is in doubt about its own offer only, and stop waiting for the node."""
+        if code == OFFERED:
+            self._offered.add(replica)
+        self.lost(replica)
 
     def lost(self, replica: str) -> None:
         """Stop waiting for a node."""
@@ -145,6 +156,8 @@ class FindCall(Call):
 
     def _is_ruled_out(self, denied: set[str]) -> bool:
         """Return whether no earlier attempt can take effect if these nodes deny the operation."""
+        if self._homes <= denied | self._offered:
+            denied = denied | self._offered
         return len(denied & self._counted) >= self._required and (self._is_fenced(denied) or self._suspects <= denied)
 
     def _progress(self) -> None:
@@ -256,9 +269,12 @@ class EarlierTries:
     def _ask_own(self, search: Search, number: int) -> bool:
         """Fence the earlier attempts here, and answer a search once that is durable; return False to refuse."""
         own, refusal = self._attempts.recall(search.key, search.attempt)
-        if refusal:
+        if refusal == OFFERED:
+            self._own_answers.add((number,), Refusal(number, refusal, []))
+        elif refusal:
             return False
-        self._own_answers.add((number,), OperationFound(number, b"" if own is None else own.to_bytes(), None))
+        else:
+            self._own_answers.add((number,), OperationFound(number, b"" if own is None else own.to_bytes(), None))
         return True
 
     def _merged(self, search: Search, entry: bytes | None) -> bool:

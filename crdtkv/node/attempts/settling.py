@@ -64,13 +64,13 @@ class Settling:
             return False
         return not self._can_ask(self._open.batches[storage_key])
 
-    def awaits_disks(self, storage_key: bytes, margin_s: float) -> bool:
-        """Return whether a key is being settled, and slow fsyncs explain why that takes so long."""
+    def awaits_answers(self, storage_key: bytes, margin_s: float) -> bool:
+        """Return whether a key is being settled, for less than a margin beyond what slow fsyncs explain."""
         if storage_key not in self._asking:
             return False
         since_s = self._since_s[storage_key]
         syncs_s = SETTLE_SYNCS * self._step.times.longest_sync_s(since_s - CALL_TIMEOUT_S)
-        return syncs_s > 0 and self._step.now.monotonic_s < since_s + syncs_s + margin_s
+        return self._step.now.monotonic_s < since_s + syncs_s + margin_s
 
     def add(self, batch: Batch) -> None:
         """Settle a batch, beginning with the next `run`."""

@@ -36,6 +36,8 @@ MOVED = "moved"
 FENCED = "fenced"
 #: The code of a node that cannot tell whether it took part in an operation.
 IN_DOUBT = "in_doubt"
+#: The code of a replica that has fenced an operation and lacks it, but whose own offer another one may have accepted.
+OFFERED = "offered"
 
 
 class Call(ABC):

@@ -245,7 +245,7 @@ class Offers(Scheduled):
         self._check_at_s = now_s + CHECK_EVERY_S
         self._settling.run()
         for storage_key, waiters in [*self._waiting.items()]:
-            if storage_key in self._pending or self._settling.awaits_disks(storage_key, SETTLE_WAIT_S):
+            if storage_key in self._pending or self._settling.awaits_answers(storage_key, SETTLE_WAIT_S):
                 if any(one.is_expired(now_s) or not self.must_wait(one) for one, _ in waiters):
                     self._wake(storage_key)  # the others wait again
             elif now_s - waiters[0].mutation.requester.started_s >= SETTLE_WAIT_S:

@@ -13,7 +13,7 @@ from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, TopologyRequest
-from crdtkv.wire.node_messages import ReplicaWritten
+from crdtkv.wire.node_messages import FindOperation, OffersSettled, Refusal, ReplicaWritten, SettleOffers
 from tests.unit.node.offering import HITS, B, C, K, Offering
 from tests.unit.node.several_nodes import CLIENT, KEY, is_write
 
@@ -355,6 +355,56 @@ def test_a_write_whose_retry_dies_with_its_node_stays_in_doubt_and_holds_up_no_o
     cluster.start(B)
     writer(cluster.send(C, cluster.request("x", 4, [K, B])))
     assert cluster.counts() == [11, 11, 11]
+
+
+def leave_two_in_doubt(cluster):
+    """K and B each offer `x` in vain, and give up settling it because another write waits."""
+    cluster.hold(lambda _, __, message: is_write(message) or isinstance(message, SettleOffers))
+    for at, attempt, tried in ((K, 1, None), (B, 2, [K])):
+        cluster.send(at, cluster.request("x", attempt, tried))
+        cluster.run(3)
+        cluster.send(at, cluster.request(f"waits at {at}", what=("increment", 0)))
+        cluster.run(1)
+    assert cluster.counted("offers_abandoned") == 2
+    cluster.held = [one for one in cluster.held if is_write(one[2])]
+    cluster.loses = lambda *_: False
+    cluster.run(3)
+
+
+@pytest.mark.parametrize("retried_at", [K, B, C])
+def test_a_retry_starts_afresh_although_two_coordinators_are_in_doubt(cluster, retried_at):
+    leave_two_in_doubt(cluster)
+    assert writer(cluster.send(retried_at, cluster.request("x", 3, [K, B]))) == retried_at
+    cluster.release()
+    assert cluster.counts() == [1, 1, 1]
+
+
+@pytest.mark.parametrize("has_lost_records", [False, True])
+def test_two_coordinators_in_doubt_rule_out_nothing_without_the_third_replica(cluster, has_lost_records):
+    leave_two_in_doubt(cluster)
+    cluster.stop(C)
+    if has_lost_records:
+        cluster.stores[C].put(rows.OPERATIONS_LOST, b"")
+        cluster.start(C)
+    assert refusal(cluster.send(K, cluster.request("x", 3, [K, B]))) == "unavailable"
+
+
+def test_a_coordinator_in_doubt_answers_a_search_once_its_fence_is_durable(cluster):
+    leave_two_in_doubt(cluster)
+    search = FindOperation(7, HITS, cluster.request("x", 3).operation_id)
+    effects = cluster.cores[K].handle([Received(C, cluster.topology.epoch, [search])], cluster._now(K))
+    assert Refusal(7, "offered", []) in effects.held[C]
+
+
+def test_a_batch_gets_time_to_be_settled_however_long_the_next_write_has_waited(cluster):
+    cluster.hold(lambda _, __, message: is_write(message) or isinstance(message, OffersSettled))
+    cluster.send(K, cluster.request("x"))
+    cluster.run(1)
+    cluster.send(K, cluster.request("y"))
+    cluster.run(1.25)
+    cluster.release()
+    assert (cluster.counted("offers_settled"), cluster.counted("offers_abandoned")) == (1, 0)
+    assert cluster.counts() == [1, 1, 1]
 
 
 def test_a_retry_that_waits_for_its_key_keeps_the_result_of_its_search_when_a_replica_dies(cluster):
