@@ -95,6 +95,8 @@ CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_SCANS,
     **CLASSES_OF_SHARED_WRITES,
     **CLASSES_OF_TYPES,
+    fenced_offer_accepted: "stalls",
+    offer_kept_by_its_coordinator: "stalls",
 }
 
 #: These exceptions mean that a planted bug no longer fits the product, not that it was detected.

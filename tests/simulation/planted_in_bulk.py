@@ -39,7 +39,7 @@ def restore_that_overwrites() -> Any:
     return _overwriting(Restoring, "restore")
 
 
-@needs("restores", "three replicas", "data centers", "no data loss", "register")
+@needs("restores", "three replicas")
 def restore_that_keeps_new_keys_to_itself() -> Any:
     """The entries that a node stores as a page are not sent to the other replicas."""
     apply = Applier.apply
@@ -58,7 +58,7 @@ def removal_that_trusts_the_clock() -> Any:
     return together(wall_clock_never_overruled(), replaced(RunningTime, "now_ms", wrong))
 
 
-@needs("touch", "lww", "expiring", "good clocks")
+@needs("lengthy")
 def removal_without_a_comparison() -> Any:
     """An expired value is removed although another replica may hold a renewal."""
     return replaced(Upkeep, "is_compared_since", lambda self, storage_key, since_s: True)
@@ -113,7 +113,8 @@ BUGS_OF_BULK: dict[Bug, int] = {
 CLASSES_OF_BULK: dict[Bug, str] = {
     fill_that_overwrites: "added",
     removal_that_trusts_the_clock: "clocks",
-    removal_without_a_comparison: "streams",
+    removal_without_a_comparison: "islands",
+    restore_that_keeps_new_keys_to_itself: "islands",
     voiding_that_trusts_the_clock: "clocks",
     member_removal_that_trusts_the_clock: "clocks",
     pruning_that_leaves_the_losers: "collection",

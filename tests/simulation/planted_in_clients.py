@@ -124,7 +124,7 @@ def watch_that_leaves_partitions_behind() -> Any:
     return replaced(Subscription, "lost", wrong)
 
 
-@needs("hot_keys", "few keys", "brief", "roomy")
+@needs("hot_keys", "brief")
 def read_joins_a_request_that_was_sent() -> Any:
     """A read of a hot key takes the answer to a request that was on its way before the read began."""
     close, answered, failed = SharedRead.close, SharedRead.answered, SharedRead.failed
@@ -160,7 +160,7 @@ BUGS_OF_CLIENTS: dict[Bug, int] = {
 }
 #: The class of runs in which they are searched.
 CLASSES_OF_CLIENTS: dict[Bug, str] = {
-    read_joins_a_request_that_was_sent: "bursts",
+    read_joins_a_request_that_was_sent: "stalls",
     watch_token_that_names_what_was_fetched: "watchers",
     write_of_unknown_fate_repeated_elsewhere: "failover",
     linearizable_call_that_fails_over: "failover",

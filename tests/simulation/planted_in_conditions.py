@@ -42,7 +42,7 @@ def earlier_attempt_not_recognized() -> Any:
     return replaced(Decision, "_effect_of", lambda self, operation_id: None)
 
 
-@needs("three replicas", "no data loss", "links", "processes", "slow links")
+@needs("pause")
 def denied_attempt_left_alive() -> Any:
     """A retry reports a failed condition, while its first attempt may still be proposed or recovered."""
     return together(
@@ -58,7 +58,7 @@ def own_entry_trusted() -> Any:
     return replaced(Findings, "add", lambda self, node, row: right(self, node, [None, *row[1:]]))
 
 
-@needs("three replicas", "slow links", "slow fsyncs", "kill", "brief")
+@needs("cancels", "kill", "brief")
 def open_proposals_never_settled() -> Any:
     """A proposal stays on disk until its key is written again."""
     return replaced(ConditionalService, "_sweep", lambda self, now_s: setattr(self, "_sweep_at_s", now_s + 1))
@@ -74,4 +74,8 @@ BUGS_OF_CONDITIONS: dict[Bug, int] = {
     own_entry_trusted: 50,
     open_proposals_never_settled: 100,
 }
-CLASSES_OF_CONDITIONS: dict[Bug, str] = dict.fromkeys(BUGS_OF_CONDITIONS, "conditions")
+CLASSES_OF_CONDITIONS: dict[Bug, str] = {
+    **dict.fromkeys(BUGS_OF_CONDITIONS, "conditions"),
+    denied_attempt_left_alive: "duels",
+    open_proposals_never_settled: "duels",
+}

@@ -11,7 +11,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("bucket_rewind")
+@needs("bucket_rewind", "lengthy")
 def added_data_center_forgotten_with_its_bucket() -> Any:
     """A topology document that was set back and changed since counts, although a node knows of a later addition."""
     return replaced(agreement, "joined", lambda found, known: found)

@@ -10,7 +10,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("data centers", "small outbox", "no comparisons", "no data loss", "segments", "bus_cut")
+@needs("small outbox", "no comparisons", "spare nodes")
 def mark_cleared_after_the_first_exchange() -> Any:
     """A session counts as done after one exchange, whatever is left."""
     note = Session.note
@@ -42,4 +42,7 @@ BUGS_OF_GEO_REPAIR: dict[Bug, int] = {
     exchange_that_only_takes: 150,
 }
 
-CLASSES_OF_GEO_REPAIR: dict[Bug, str] = {mark_cleared_although_it_was_set_again: "streams"}
+CLASSES_OF_GEO_REPAIR: dict[Bug, str] = {
+    mark_cleared_although_it_was_set_again: "streams",
+    mark_cleared_after_the_first_exchange: "islands",
+}

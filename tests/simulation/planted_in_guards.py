@@ -12,7 +12,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("guarded", "three replicas", "no data loss", "cut", "roomy")
+@needs("guarded")
 def guard_without_a_read() -> Any:
     """A coordinator checks a guard against its own entry, which may lack acknowledged writes."""
     right = MutationFlow._read_first
@@ -25,7 +25,7 @@ def guard_without_a_read() -> Any:
     )
 
 
-@needs("guarded", "few keys", "roomy")
+@needs("guarded")
 def guard_that_ignores_offers() -> Any:
     """A guard does not see the tentative writes on which its own write is made."""
 
@@ -53,4 +53,4 @@ BUGS_OF_GUARDS: dict[Bug, int] = {
     guard_that_ignores_offers: 300,
     guard_failed_by_its_own_write: 200,
 }
-CLASSES_OF_GUARDS: dict[Bug, str] = {guard_that_ignores_offers: "bursts"}
+CLASSES_OF_GUARDS: dict[Bug, str] = {guard_that_ignores_offers: "stalls", guard_without_a_read: "stalls"}

@@ -46,7 +46,7 @@ def ack_before_flush() -> Any:
     return replaced(SimNode, "_carry_out", wrong)
 
 
-@needs("wipe", "many calls", "lengthy", "few keys", "roomy")
+@needs("wipe", "one replica", "many calls", "lengthy", "data centers")
 def incarnation_reused_after_a_wipe() -> Any:
     """A node's actor is its name: it begins to count anew after its disk was wiped."""
 
@@ -316,7 +316,6 @@ BUGS_OF_NODES: dict[Bug, int] = {
 }
 #: The class of runs in which a bug is searched.
 CLASSES_OF_NODES: dict[Bug, str] = {
-    incarnation_reused_after_a_wipe: "disks",
     counter_skipped_instead_of_a_new_incarnation: "disks",
     epoch_unchecked: "nats",
     hint_deleted_before_the_acknowledgement: "fallbacks",

@@ -40,13 +40,13 @@ def begun_after_its_time() -> Any:
     return replaced(MutationFlow, "_make", wrong)
 
 
-@needs("three replicas", "no data loss", "slow links", "slow_link", "roomy")
+@needs("pause", "lengthy")
 def fenced_offer_accepted() -> Any:
     """A replica accepts an attempt that it has fenced, so the operation is applied twice."""
     return replaced(AttemptService, "refusal", lambda self, key, guarded: "")
 
 
-@needs("three replicas", "no data loss", "slow links", "slow_link", "roomy")
+@needs("pause", "lengthy")
 def offer_kept_by_its_coordinator() -> Any:
     """A coordinator stores a put that no replica has accepted, so the value returns after its retry was replaced."""
     make = Offers.make

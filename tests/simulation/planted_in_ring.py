@@ -45,7 +45,7 @@ def shard_dropped_before_the_handover() -> Any:
     return replaced(HandoverCall, "start", wrong)
 
 
-@needs("slow links", "slow fsyncs", "many calls", "lengthy", "roomy")
+@needs("three replicas", "lengthy", "roomy")
 def former_entries_taken_for_held() -> Any:
     """A home replica tells a former one that it holds all entries of a page."""
     check = ShardPages.check
@@ -84,4 +84,6 @@ BUGS_OF_THE_RING: dict[Bug, int] = {
     copied_entry_stored_over_a_write: 150,
     actor_kept_after_a_shard_is_dropped: 50,
 }
-CLASSES_OF_THE_RING: dict[Bug, str] = dict.fromkeys(BUGS_OF_THE_RING, "ring")
+CLASSES_OF_THE_RING: dict[Bug, str] = dict.fromkeys(BUGS_OF_THE_RING, "ring") | {
+    former_entries_taken_for_held: "handovers"
+}

@@ -76,7 +76,7 @@ def scan_that_compares_no_page_with_its_session() -> Any:
     return replaced(PartitionScan, "_known_in_page", lambda self, end: [])
 
 
-@needs("move", "data centers", "few keys", "bus_cut")
+@needs("move")
 def session_token_that_drops_a_key() -> Any:
     """A session's token leaves out the key that was seen last."""
     to_token = Seen.to_token
@@ -100,4 +100,8 @@ BUGS_OF_SCANS: dict[Bug, int] = {
     session_token_that_drops_a_key: 150,
 }
 #: The class of runs in which they are searched.
-CLASSES_OF_SCANS: dict[Bug, str] = {scan_of_one_replica: "partitions", pages_that_do_not_repair: "partitions"}
+CLASSES_OF_SCANS: dict[Bug, str] = {
+    session_token_that_drops_a_key: "islands",
+    scan_of_one_replica: "partitions",
+    pages_that_do_not_repair: "partitions",
+}

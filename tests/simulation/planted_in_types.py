@@ -190,7 +190,7 @@ def remove_that_removes_nothing_elsewhere() -> Any:
     return replaced(AddWinsSet, "apply", wrong)
 
 
-@needs("touch", "lww", "expiring", "good clocks")
+@needs("touch")
 def touch_that_counts_as_a_write() -> Any:
     """A touch takes the time of its own, as another put would: the value wins against a delete that came after it."""
     return replaced(Winner, "touched_by", lambda self, event: Winner(event.timestamp, event.dot, self.value))
@@ -241,4 +241,4 @@ BUGS_OF_TYPES: dict[Bug, int] = {
     cutoff_that_ends_unseen_writes: 250,
 }
 
-CLASSES_OF_TYPES: dict[Bug, str] = {touch_that_counts_as_a_write: "streams"}
+CLASSES_OF_TYPES: dict[Bug, str] = {touch_that_counts_as_a_write: "islands"}

@@ -66,6 +66,7 @@ def _traits_of(plan):
         "geo levels": sum(call.level in GEO_LEVELS for call in calls) > 15,
         "guarded": sum(bool(call.guard) for call in calls) > 8,
         "expiring": sum(call.ttl_ms > 0 for call in calls) > 5,
+        "one replica": shape.replicas == 1,
         "three replicas": shape.replicas >= 3,
         "no data loss": not plan.loses_data,
         "one lost disk": plan.lost_disks == 1,

@@ -2,8 +2,8 @@
 
 - `plan`: everything together, as JSON, and how it is drawn. `shape`: sizes, limits and permanent faults.
 - `workload`, `more_types`: the calls of the clients. `incidents`: the kinds of faults, and when they occur.
-- `fault_classes`: runs in which most faults are of one kind; `settings`, `storylines` and `bucket_changes` are
-  their draws.
+- `fault_classes`: runs in which most faults are of one kind; `settings`, `storylines`, `narrow_workloads` and
+  `bucket_changes` are their draws.
 - `switches`: what a mixed run may turn on; `swarm` draws its faults, and `uses` its calls on a shared bucket.
   `big_uses` adds calls on a collection that spans keys.
 

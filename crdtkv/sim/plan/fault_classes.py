@@ -2,8 +2,8 @@
 
 A plan that is drawn at large has a few faults of every kind, so it rarely combines several rare events: a learner among
 replicas that differ, a hint that is older than a tombstone's grace. A class draws the shape, the weather and the
-incidents that show its kind of mistakes; the calls of the clients are drawn as in any run. The weight of a class is its
-number of runs in a round of all classes (`EACH`), by what it finds.
+incidents that show its kind of mistakes; most draw the calls of the clients as any run does. The weight of a class is
+its number of runs in a round of all classes (`EACH`), by what it finds.
 
 A class with `odds` is mixed: each seed draws switches, and those decide the rest (`swarm`, `uses`).
 
@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
 
-from crdtkv.sim.plan import settings, storylines, swarm, switches
+from crdtkv.sim.plan import narrow_workloads, settings, storylines, swarm, switches
 from crdtkv.sim.plan.incidents import (
     DATA_LOSSES,
     KINDS,
@@ -23,10 +23,12 @@ from crdtkv.sim.plan.incidents import (
     draw_focused,
 )
 from crdtkv.sim.plan.shape import Shape, Weather
+from crdtkv.sim.plan.workload import Call
 
 _Shaping = Callable[[Random, Shape], Shape]
 _Weathering = Callable[[Random, Weather], Weather]
 _Adding = Callable[[Random, Shape, tuple[str, ...], float], Iterable[Incident]]
+_Calling = Callable[[Random, Shape, tuple[str, ...], float], Iterable[Call]]
 
 _SLOPPY_LEVELS = ("ANY", "SLOPPY_QUORUM")
 
@@ -58,6 +60,8 @@ class FaultClass:
     #: How many times as long as others its runs are.
     stretch: float = 1.0
     odds: switches.Odds | None = None
+    #: Draws calls in place of the usual ones.
+    workload: _Calling | None = None
 
     def with_switches(self, on: Collection[str]) -> "FaultClass":
         """Return the draws of one run of a mixed class."""
@@ -65,7 +69,7 @@ class FaultClass:
             self,
             shaped=lambda random, shape: self.shaped(random, swarm.shaped(on, random, shape)),
             weathered=partial(swarm.weathered, on),
-            more=partial(swarm.incidents, on),
+            more=lambda *where: [*swarm.incidents(on, *where), *self.more(*where)],
             collects="collection" in on,
         )
 
@@ -182,7 +186,7 @@ CLASSES: dict[str, FaultClass] = {
         weight=1,
         kinds=_kinds("kill", "power_loss", "restart", "pause", "bus_down", "bus_cut", "stream_wipe", "bucket_rewind"),
         shaped=settings.several_datacenters,
-        more=storylines.one_is_added,
+        more=storylines.addition_is_set_back,
     ),
     "ring": FaultClass(
         "nodes that join the ring, leave it, or get another weight, among nodes, links and NATS that fail",
@@ -239,6 +243,40 @@ CLASSES: dict[str, FaultClass] = {
         bursts=0.5,
     ),
     "mixed": _mixed("a random subset of all operations and all faults, on the same few keys", 14, switches.MIXED),
+    "stalls": FaultClass(
+        "busy keys, whose coordinators stall in turn",
+        weight=1,
+        kinds=frozenset(),
+        shaped=settings.three_nodes,
+        weathered=settings.brisk,
+        more=storylines.stalls,
+        bursts=0.2,
+        workload=narrow_workloads.busy_keys,
+    ),
+    "duels": replace(
+        _mixed("mixed: conditional writes, whose proposers stall in turn", 1, switches.DUELS, settings.three_nodes),
+        more=storylines.stalls,
+        stretch=1.0,
+    ),
+    "islands": FaultClass(
+        "two data centers that are cut off from each other, among renewals, restores and sessions that move",
+        weight=1,
+        kinds=frozenset(),
+        shaped=settings.two_datacenters,
+        weathered=settings.brisk,
+        more=storylines.islands,
+        stretch=1.5,
+        workload=narrow_workloads.visited_keys,
+    ),
+    "handovers": FaultClass(
+        "keys that are written once, and that some replicas lack when the ring changes",
+        weight=1,
+        kinds=frozenset(),
+        shaped=settings.spare_nodes,
+        weathered=settings.lossy,
+        more=storylines.weights,
+        workload=narrow_workloads.keys_written_once,
+    ),
 }
 #: The name for all classes in turn, with runs at large among them.
 EACH = "each"

@@ -189,9 +189,11 @@ class Plan:
             incidents = focus.incidents(of_class, shape, names, seconds)
             calls = [replace(call, level=focus.level(of_class, call.level)) for call in calls]
         plan = cls(seed, seconds, shape, weather, tuple(incidents), tuple(calls), fault_class, on)
-        plan = _with_bursts(_with_geo_levels(_with_watchers(_with_more_types(plan))))
+        plan = _with_bursts(_with_own_workload(_with_geo_levels(_with_watchers(_with_more_types(plan)))))
         plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
-        may_collect = (shape.datacenters == 1 and not shape.users) or _focus(plan).collects
+        may_collect = (shape.datacenters == 1 and not shape.users and not _focus(plan).workload) or _focus(
+            plan
+        ).collects
         plan = _with_procedures_in_order(_with_grace(_collecting(plan)) if may_collect else plan)
         return _with_scans_and_moves(_with_big_collection(_with_uses(plan)))
 
@@ -367,6 +369,15 @@ def _with_geo_levels(plan: Plan) -> Plan:
         for call in plan.calls
     ]
     return replace(plan, calls=tuple(calls))
+
+
+def _with_own_workload(plan: Plan) -> Plan:
+    """Replace the calls, if the class has its own."""
+    workload = _focus(plan).workload
+    if workload is None:
+        return plan
+    calls = workload(Random(f"workload {plan.seed}"), plan.shape, plan.datacenters, plan.seconds - 0.2)
+    return replace(plan, calls=tuple(sorted(calls, key=lambda call: call.at_s)))
 
 
 def _with_bursts(plan: Plan) -> Plan:

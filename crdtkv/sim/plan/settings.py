@@ -98,3 +98,20 @@ def contended(random: Random, shape: Shape) -> Shape:
 def tiny_buffers(random: Random, shape: Shape) -> Shape:
     """Let a few messages fill each buffer and queue."""
     return replace(shape, buffer_bytes=random.choice((256, 1024, 8192)))
+
+
+def three_nodes(_: Random, shape: Shape) -> Shape:
+    """Use three nodes that hold every key, with room for the requests of several clients."""
+    shape = replace(shape, datacenters=1, nodes=3, replication_factor=3, partitions=1, nodes_on_one_host=1)
+    return replace(shape, clients=3, calls_in_flight_max=20_000)
+
+
+def two_datacenters(random: Random, shape: Shape) -> Shape:
+    """Use two small data centers, with room for the requests of several clients."""
+    shape = replace(shape, datacenters=2, nodes=random.choice((1, 2, 3)), partitions=8)
+    return replace(shape, clients=3, calls_in_flight_max=20_000)
+
+
+def brisk(random: Random, weather: Weather) -> Weather:
+    """Let messages and fsyncs be quick, so that calls succeed between the incidents, but let messages overtake."""
+    return replace(slow(random, weather), delay_max_s=0.01, fsync_max_s=0.002, loss=0.0, bus_loss=0.0, clock_offset_s=0)

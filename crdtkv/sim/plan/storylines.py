@@ -27,6 +27,18 @@ def one_is_added(random: Random, _: Shape, datacenters: tuple[str, ...], seconds
     yield Incident(round(random.uniform(0, seconds), 4), DATACENTER_ADDED, datacenters[-1], random.choice(("", AGAIN)))
 
 
+def addition_is_set_back(
+    random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
+) -> Iterable[Incident]:
+    """Add a data center; in some runs a topology bucket then loses its last change, and takes another in its place."""
+    [added] = one_is_added(random, shape, datacenters, seconds)
+    yield added
+    if random.random() < 0.4:
+        at_s = round(random.uniform((added.at_s + seconds) / 2, seconds), 4)
+        yield Incident(at_s, "bucket_rewind", datacenters[0])
+        yield Incident(at_s, "ring_change", datacenters[0])
+
+
 def _split(random: Random, shape: Shape, datacenter: str, at_s: float) -> Iterable[Incident]:
     """Cut the links between two halves of a data center, so that they do not learn of a change at the same time."""
     nodes = random.sample(range(1, shape.nodes + 1), shape.nodes)
@@ -115,3 +127,23 @@ def hints_that_stay(random: Random, shape: Shape, datacenters: tuple[str, ...], 
         for _ in range(random.randint(1, 2)):
             one, other = _node(random, shape, datacenters)
             yield Incident(round(random.uniform(0, seconds / 4), 4), "cut", one, other, round(seconds, 4))
+
+
+def stalls(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
+    """Delay what one node after another sends to its peers, for so long that retries overtake it."""
+    nodes = [f"{datacenters[0]}-{number + 1}" for number in range(shape.nodes)]
+    at_s = random.uniform(0, 0.5)
+    while at_s < seconds:
+        node, *peers = random.sample(nodes, len(nodes))
+        for_s = round(random.uniform(0.1, 0.8), 4)
+        for peer in peers:
+            yield Incident(round(at_s, 4), "slow_link", node, peer, for_s, round(random.uniform(1, 8), 4))
+        if random.random() < 0.6:  # its clients hear nothing either
+            yield Incident(round(at_s + for_s / 2, 4), random.choice(("pause", "pause", "kill")), node, "", for_s)
+        at_s += for_s + random.uniform(0, 0.5)
+    yield from hot_keys(random, shape, datacenters, seconds)
+
+
+def islands(random: Random, _: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
+    """Cut two data centers off from each other, from early in the run to its end."""
+    yield Incident(round(random.uniform(0.1, 0.3) * seconds, 4), "bus_cut", datacenters[0], datacenters[1], seconds)
