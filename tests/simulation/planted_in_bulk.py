@@ -39,7 +39,7 @@ def restore_that_overwrites() -> Any:
     return _overwriting(Restoring, "restore")
 
 
-@needs("restores", "three replicas")
+@needs("restores", "three replicas", "whole entries")
 def restore_that_keeps_new_keys_to_itself() -> Any:
     """The entries that a node stores as a page are not sent to the other replicas."""
     apply = Applier.apply

@@ -45,7 +45,7 @@ def collected_counters_reused() -> Any:
     return replaced(Replica, "renew_actor", lambda self: None)
 
 
-@needs("spare nodes", "good clocks", "cut", "roomy", "delete")
+@needs("node cut twice", "good clocks", "many calls")
 def collection_that_ignores_a_hint() -> Any:
     """A node agrees to a tombstone although it holds a hint for the key, whose target has not received the delete."""
 
@@ -101,7 +101,7 @@ def barrier_that_passes_at_once() -> Any:
     return replaced(Barrier, "advance", wrong)
 
 
-@needs("spare nodes", "good clocks", "cut", "roomy", "delete")
+@needs("node cut twice", "good clocks", "many calls")
 def only_replicas_vote() -> Any:
     """A node that keeps hints answers roll calls, but does not ask to vote on batches."""
     return together(

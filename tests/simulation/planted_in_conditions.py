@@ -42,7 +42,7 @@ def earlier_attempt_not_recognized() -> Any:
     return replaced(Decision, "_effect_of", lambda self, operation_id: None)
 
 
-@needs("pause")
+@needs("pause", "lengthy")
 def denied_attempt_left_alive() -> Any:
     """A retry reports a failed condition, while its first attempt may still be proposed or recovered."""
     return together(
@@ -58,7 +58,7 @@ def own_entry_trusted() -> Any:
     return replaced(Findings, "add", lambda self, node, row: right(self, node, [None, *row[1:]]))
 
 
-@needs("cancels", "kill", "brief")
+@needs("lossy", "lengthy")
 def open_proposals_never_settled() -> Any:
     """A proposal stays on disk until its key is written again."""
     return replaced(ConditionalService, "_sweep", lambda self, now_s: setattr(self, "_sweep_at_s", now_s + 1))

@@ -13,7 +13,7 @@ from crdtkv.node.quorum_calls import reading
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.write import mutation_flow
-from crdtkv.storage import identity
+from crdtkv.storage import identity, positions
 from crdtkv.wire.node_messages import WriteReplica
 
 from .planting import Bug, replaced, together
@@ -123,13 +123,14 @@ def outbox_row_deleted_on_the_first_confirmation() -> Any:
     return replaced(Outbox, "confirm", wrong)
 
 
-@needs("restored_copy", "one replica", "many calls", "lengthy")
+@needs("restored_copy", "many calls", "lengthy", "roomy")
 def restored_copy_whose_incarnation_goes_on() -> Any:
     """A node believes its own directory, whatever starts and commits the topology bucket and its peers remember."""
     remembered = Enrollment.remembered
     return together(
         replaced(identity, "outlive", lambda record, store, owner, who, remembered, fresh_incarnation: who),
         replaced(Enrollment, "remembered", lambda self, member: remembered(self, None)),
+        replaced(positions, "has_lost", lambda store, incarnation, position: False),
         replaced(Continuity, "check", lambda self, witness, position: None),
     )
 
@@ -152,6 +153,7 @@ BUGS_OF_REPAIR: dict[Bug, int] = {
 CLASSES_OF_REPAIR: dict[Bug, str] = {
     learner_promoted_one_partition_early: "disks",
     learner_promoted_after_the_first_peer: "disks",
+    restored_copy_whose_incarnation_goes_on: "disks",
     hint_dropped_on_a_refusal: "fallbacks",
     write_of_a_fallback_never_sent_elsewhere: "fallbacks",
     fallback_goes_on_under_its_name: "fallbacks",

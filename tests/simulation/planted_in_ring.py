@@ -45,7 +45,7 @@ def shard_dropped_before_the_handover() -> Any:
     return replaced(HandoverCall, "start", wrong)
 
 
-@needs("three replicas", "lengthy", "roomy")
+@needs("three replicas", "lengthy", "roomy", "one partition")
 def former_entries_taken_for_held() -> Any:
     """A home replica tells a former one that it holds all entries of a page."""
     check = ShardPages.check

@@ -273,8 +273,8 @@ CLASSES: dict[str, FaultClass] = {
         weight=1,
         kinds=frozenset(),
         shaped=settings.spare_nodes,
-        weathered=settings.lossy,
-        more=storylines.weights,
+        weathered=settings.brisk,
+        more=storylines.weights_among_slow_links,
         workload=narrow_workloads.keys_written_once,
     ),
 }

@@ -191,9 +191,8 @@ class Plan:
         plan = cls(seed, seconds, shape, weather, tuple(incidents), tuple(calls), fault_class, on)
         plan = _with_bursts(_with_own_workload(_with_geo_levels(_with_watchers(_with_more_types(plan)))))
         plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
-        may_collect = (shape.datacenters == 1 and not shape.users and not _focus(plan).workload) or _focus(
-            plan
-        ).collects
+        has_usual_calls = not shape.users and _focus(plan).workload is None
+        may_collect = (shape.datacenters == 1 and has_usual_calls) or _focus(plan).collects
         plan = _with_procedures_in_order(_with_grace(_collecting(plan)) if may_collect else plan)
         return _with_scans_and_moves(_with_big_collection(_with_uses(plan)))
 

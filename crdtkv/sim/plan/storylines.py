@@ -135,13 +135,22 @@ def stalls(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: 
     at_s = random.uniform(0, 0.5)
     while at_s < seconds:
         node, *peers = random.sample(nodes, len(nodes))
-        for_s = round(random.uniform(0.1, 0.8), 4)
-        for peer in peers:
+        for_s = round(random.uniform(0.1, 1.2), 4)
+        for peer in peers[: random.choice((1, 2, 2))]:
             yield Incident(round(at_s, 4), "slow_link", node, peer, for_s, round(random.uniform(1, 8), 4))
         if random.random() < 0.6:  # its clients hear nothing either
             yield Incident(round(at_s + for_s / 2, 4), random.choice(("pause", "pause", "kill")), node, "", for_s)
         at_s += for_s + random.uniform(0, 0.5)
     yield from hot_keys(random, shape, datacenters, seconds)
+
+
+def weights_among_slow_links(
+    random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
+) -> Iterable[Incident]:
+    """Let ring changes end while writes are on their way to some replicas."""
+    yield from (one for one in weights(random, shape, datacenters, seconds / 2) if one.kind != "cut")
+    for _ in range(2):
+        yield Incident(0.0, "slow_link", *_node(random, shape, datacenters[:1]), seconds, 2.0)
 
 
 def islands(random: Random, _: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
