@@ -58,7 +58,7 @@ def own_entry_trusted() -> Any:
     return replaced(Findings, "add", lambda self, node, row: right(self, node, [None, *row[1:]]))
 
 
-@needs("lossy", "lengthy")
+@needs("lossy", "conditional", "growing", "three replicas")
 def open_proposals_never_settled() -> Any:
     """A proposal stays on disk until its key is written again."""
     return replaced(ConditionalService, "_sweep", lambda self, now_s: setattr(self, "_sweep_at_s", now_s + 1))
@@ -77,5 +77,5 @@ BUGS_OF_CONDITIONS: dict[Bug, int] = {
 CLASSES_OF_CONDITIONS: dict[Bug, str] = {
     **dict.fromkeys(BUGS_OF_CONDITIONS, "conditions"),
     denied_attempt_left_alive: "duels",
-    open_proposals_never_settled: "duels",
+    open_proposals_never_settled: "mixed",
 }

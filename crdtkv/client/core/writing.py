@@ -52,8 +52,9 @@ from crdtkv.wire.compat.attempts import FIRST_LABEL, attempt_id
 _ONLY_SEARCHED = 1
 #: How often the topology is requested while a ring label is missing or out of date.
 RELABEL_S = 1.0
-#: The wait for a silent replica while another one is down: a retry would need the silent one too, and only delay it.
-NEEDED_PATIENCE_S = 2.5
+#: The wait for a silent replica where one more attempt would only delay the write: while another replica is down, since
+#: it would need the silent one too; and for a tentative retry, which takes up to five fsyncs in sequence.
+LONG_PATIENCE_S = 2.5
 #: Before it begins, an attempt may wait this many round trips: two for its search, and one for its key.
 _ROUNDS = 3
 
@@ -171,8 +172,10 @@ class Write(OperationCall):
         is_limited = ring_version is not None and self.timeout_s >= LIMITED_FROM_S
         if self._is_labeled:  # the node is silent for a round trip to another data center
             patience_s += BEGIN_WITHIN_S
-        elif self.view is not None and self.view.unlinked and self.view.lacks_home_beside(link, self.identity):
-            patience_s = max(patience_s, min(left_s / 2, NEEDED_PATIENCE_S))
+        elif (self._timeout is not None and ring_version is not None) or (
+            self.view is not None and self.view.unlinked and self.view.lacks_home_beside(link, self.identity)
+        ):
+            patience_s = max(patience_s, min(left_s / 2, LONG_PATIENCE_S))
         link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s, is_limited)
         if ring_version is None and self.view is not None and self.identity.partition(b"\0")[0] in self.view.unlabeled:
             self._request_labels()

@@ -82,7 +82,7 @@ def test_after_a_ring_change_a_retry_only_searches_while_the_first_attempt_may_b
     assert (retry.operation_id, retry.begin_by_ms) == (write.operation_id, 1)
 
 
-def test_each_retry_is_given_more_time_before_the_next_one_fences_it():
+def test_a_retry_is_given_seconds_before_the_next_one_fences_it():
     stage, _, _, _ = first_attempt()
     sent_at = [stage.now]
     while len(sent_at) < 4:
@@ -90,4 +90,4 @@ def test_each_retry_is_given_more_time_before_the_next_one_fences_it():
         if stage.sent:
             stage.take_any(MutateRequest)
             sent_at.append(stage.now)
-    assert [round(later - earlier) for earlier, later in pairwise(sent_at)] == [0, 1, 2]
+    assert [round(later - earlier) for earlier, later in pairwise(sent_at)] == [0, 2, 2]
