@@ -45,7 +45,7 @@ def collected_counters_reused() -> Any:
     return replaced(Replica, "renew_actor", lambda self: None)
 
 
-@needs("node cut twice", "good clocks", "many calls")
+@needs("many calls")
 def collection_that_ignores_a_hint() -> Any:
     """A node agrees to a tombstone although it holds a hint for the key, whose target has not received the delete."""
 
@@ -101,7 +101,7 @@ def barrier_that_passes_at_once() -> Any:
     return replaced(Barrier, "advance", wrong)
 
 
-@needs("node cut twice", "good clocks", "many calls")
+@needs("many calls")
 def only_replicas_vote() -> Any:
     """A node that keeps hints answers roll calls, but does not ask to vote on batches."""
     return together(
@@ -144,13 +144,13 @@ BUGS_OF_COLLECTION: dict[Bug, int] = {
 CLASSES_OF_COLLECTION: dict[Bug, str] = {
     tombstones_collected_by_time_only: "collection",
     tombstones_collected_without_those_that_are_down: "collection",
-    collection_that_ignores_a_hint: "collection",
     collection_with_one_node_unasked: "collection",
     collection_in_one_datacenter_alone: "collection elsewhere",
-    only_replicas_vote: "collection",
     rewritten_key_stays_queued: "collection",
     barrier_that_passes_at_once: "collection elsewhere",
     collection_without_fences: "collection elsewhere",
     collection_with_fences_too_close: "collection elsewhere",
     fence_of_a_lost_disk_begins_anew: "collection elsewhere",
+    collection_that_ignores_a_hint: "hints",
+    only_replicas_vote: "hints",
 }

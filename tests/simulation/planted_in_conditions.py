@@ -18,13 +18,13 @@ def unfinished_proposal_ignored() -> Any:
     return replaced(Findings, "unfinished", property(lambda self: None))
 
 
-@needs("three replicas", "no data loss", "links", "processes", "slow links")
+@needs("kill")
 def promises_broken() -> Any:
     """An acceptor takes part in any ballot."""
     return replaced(Acceptor, "_promise_for", lambda self, key: (0, 0))
 
 
-@needs("three replicas", "no data loss", "links", "processes", "slow links")
+@needs("kill")
 def decided_by_one_vote() -> Any:
     """A proposer that has a majority of promises needs one vote only."""
     right = Round._begin
@@ -42,7 +42,7 @@ def earlier_attempt_not_recognized() -> Any:
     return replaced(Decision, "_effect_of", lambda self, operation_id: None)
 
 
-@needs("pause", "lengthy")
+@needs("long pause", "fair weather", "three replicas", "no data loss")
 def denied_attempt_left_alive() -> Any:
     """A retry reports a failed condition, while its first attempt may still be proposed or recovered."""
     return together(
@@ -76,6 +76,7 @@ BUGS_OF_CONDITIONS: dict[Bug, int] = {
 }
 CLASSES_OF_CONDITIONS: dict[Bug, str] = {
     **dict.fromkeys(BUGS_OF_CONDITIONS, "conditions"),
-    denied_attempt_left_alive: "duels",
+    decided_by_one_vote: "duels",
+    promises_broken: "duels",
     open_proposals_never_settled: "mixed",
 }

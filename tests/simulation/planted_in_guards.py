@@ -12,7 +12,7 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
-@needs("guarded")
+@needs("guarded", "cut")
 def guard_without_a_read() -> Any:
     """A coordinator checks a guard against its own entry, which may lack acknowledged writes."""
     right = MutationFlow._read_first

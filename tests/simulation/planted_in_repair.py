@@ -123,7 +123,7 @@ def outbox_row_deleted_on_the_first_confirmation() -> Any:
     return replaced(Outbox, "confirm", wrong)
 
 
-@needs("restored_copy", "many calls", "lengthy", "roomy")
+@needs("restored_copy", "one replica", "one lost disk")
 def restored_copy_whose_incarnation_goes_on() -> Any:
     """A node believes its own directory, whatever starts and commits the topology bucket and its peers remember."""
     remembered = Enrollment.remembered
@@ -153,7 +153,6 @@ BUGS_OF_REPAIR: dict[Bug, int] = {
 CLASSES_OF_REPAIR: dict[Bug, str] = {
     learner_promoted_one_partition_early: "disks",
     learner_promoted_after_the_first_peer: "disks",
-    restored_copy_whose_incarnation_goes_on: "disks",
     hint_dropped_on_a_refusal: "fallbacks",
     write_of_a_fallback_never_sent_elsewhere: "fallbacks",
     fallback_goes_on_under_its_name: "fallbacks",

@@ -3,7 +3,7 @@
 from functools import cache
 
 from crdtkv.sim.plan.plan import Plan
-from crdtkv.sim.plan.shape import NO_COMPARISONS_S, Shape
+from crdtkv.sim.plan.shape import NO_COMPARISONS_S, Shape, Weather
 from crdtkv.sim.plan.workload import GEO_LEVELS
 
 #: A search chooses among this many plans.
@@ -45,7 +45,6 @@ def profile_of(seed, fault_class):
 def _traits_of(plan):
     """Return a plan's switches, its kinds of incidents, the types, kinds and levels of its calls, and its shape."""
     shape, weather, calls = plan.shape, plan.weather, plan.calls
-    cuts = [(one.target, one.other) for one in plan.incidents if one.kind == "cut"]
     of_shape = {
         "data centers": shape.datacenters > 1,
         "three data centers": shape.datacenters > 2,
@@ -53,7 +52,8 @@ def _traits_of(plan):
         "one partition": shape.partitions == 1,
         "deltas": not shape.whole_entry_bytes,
         "whole entries": shape.whole_entry_bytes > 0,
-        "node cut twice": shape.nodes == 4 and len(cuts) == 2 and len({*cuts[0], *cuts[1]}) == 3,
+        "fair weather": weather == Weather(),
+        "long pause": any(one.kind == "pause" and 1 < one.for_s < plan.seconds - one.at_s for one in plan.incidents),
         "large batches": shape.batch_max > 3,
         "restores": shape.restore_share > 0.1,
         "roomy": shape.calls_in_flight_max > 100,

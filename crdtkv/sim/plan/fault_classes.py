@@ -277,6 +277,16 @@ CLASSES: dict[str, FaultClass] = {
         more=storylines.weights_among_slow_links,
         workload=narrow_workloads.keys_written_once,
     ),
+    "hints": FaultClass(
+        "tombstones that are due, while a fallback replica cannot deliver its hints",
+        weight=1,
+        kinds=frozenset(),
+        shaped=lambda random, shape: replace(settings.three_nodes(random, shape), nodes=4, partitions=8),
+        weathered=settings.brisk,
+        more=storylines.stranded_hints,
+        sloppy=0.7,
+        collects=True,
+    ),
 }
 #: The name for all classes in turn, with runs at large among them.
 EACH = "each"

@@ -129,6 +129,13 @@ def hints_that_stay(random: Random, shape: Shape, datacenters: tuple[str, ...], 
             yield Incident(round(random.uniform(0, seconds / 4), 4), "cut", one, other, round(seconds, 4))
 
 
+def stranded_hints(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
+    """Let a node be down, and then stay cut off from one that may have been its fallback replica."""
+    target, fallback = _node(random, shape, datacenters)
+    yield Incident(0.0, "kill", target, "", round(seconds / 3, 4))
+    yield Incident(0.0, "cut", target, fallback, seconds)
+
+
 def stalls(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
     """Delay what one node after another sends to its peers, for so long that retries overtake it."""
     nodes = [f"{datacenters[0]}-{number + 1}" for number in range(shape.nodes)]
@@ -142,6 +149,8 @@ def stalls(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: 
             yield Incident(round(at_s + for_s / 2, 4), random.choice(("pause", "pause", "kill")), node, "", for_s)
         at_s += for_s + random.uniform(0, 0.5)
     yield from hot_keys(random, shape, datacenters, seconds)
+    if random.random() < 0.3:  # two coordinators miss each other's writes
+        yield Incident(0.0, "cut", *_node(random, shape, datacenters), seconds)
 
 
 def weights_among_slow_links(
