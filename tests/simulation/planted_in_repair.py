@@ -125,12 +125,13 @@ def outbox_row_deleted_on_the_first_confirmation() -> Any:
 
 @needs("restored_copy", "one replica", "one lost disk")
 def restored_copy_whose_incarnation_goes_on() -> Any:
-    """A node believes its own directory, whatever starts and commits the topology bucket and its peers remember."""
+    """A node believes its own directory, whatever its machine, the topology bucket and its peers remember."""
     remembered = Enrollment.remembered
     return together(
         replaced(identity, "outlive", lambda record, store, owner, who, remembered, fresh_incarnation: who),
         replaced(Enrollment, "remembered", lambda self, member: remembered(self, None)),
         replaced(positions, "has_lost", lambda store, incarnation, position: False),
+        replaced(positions, "continues", lambda store, position: True),
         replaced(Continuity, "check", lambda self, witness, position: None),
     )
 
