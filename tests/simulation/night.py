@@ -91,6 +91,7 @@ def search_all(progress, names, deadline, spread=map):
                 print(f"{name}, run {progress.searched[name]}: {progress.outcomes[name]} {turn.detail}", flush=True)
             if turn.outcome == FOUND:
                 progress.exposed_by[name] = turn.seeds[-1]
+                progress.save_seeds()
             yield
 
 
@@ -169,7 +170,6 @@ def main():
         ):
             for _ in stage:
                 progress.is_finished = is_finished(progress, names, runs, commands)
-                progress.save_seeds()
                 if not arguments.bugs:
                     progress.save(arguments.progress)
     progress.is_finished = is_finished(progress, names, runs, commands)

@@ -45,8 +45,7 @@ class Progress:
         _write(path, asdict(self))
 
     def save_seeds(self):
-        if json.loads(EXPOSING_SEEDS.read_text()) != self.exposed_by:
-            _write(EXPOSING_SEEDS, self.exposed_by)
+        _write(EXPOSING_SEEDS, self.exposed_by)
 
 
 def _write(path, document):
