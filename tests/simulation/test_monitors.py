@@ -24,7 +24,7 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.bucket_changes import STEADY_BUCKET
 from crdtkv.sim.world.generations import Key, emptied_row
-from crdtkv.sim.world.stored import InvariantViolated
+from crdtkv.sim.world.stored import InvariantViolated, parse
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateReply, MutateRequest
 from crdtkv.wire.node_messages import ReadReplica, ReplicaEntry, TombstonesReply, TombstonesRequest, WriteReplica
@@ -377,3 +377,8 @@ def test_a_move_may_leave_behind_only_the_upkeep_of_a_draining_data_center(role,
     stage.define("eu-1", 0, NONE)
     with violates("handover") if is_owed else nullcontext():
         stage.purge("eu-1")
+
+
+def test_an_intent_in_the_cloud_of_a_partial_entry_is_no_dot():
+    part = cbor2.dumps([1, "register", [], [], ["!eu-1.a", 2, "eu-1.a", 2], []])
+    assert parse(part).cloud == {("eu-1.a", 2)}

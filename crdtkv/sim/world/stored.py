@@ -62,14 +62,18 @@ def parse(entry: bytes) -> Stored:
     own, cutoffs = timed if timed and len(timed) == 2 else (timed, [])
     expiries = tuple(((actor, counter), at) for actor, counter, at in zip(*[iter(own or ())] * 3, strict=True))
     return Stored(
-        {actor: last for actor, last in zip(vector[::2], vector[1::2], strict=True) if actor[0] != "!"},  # no intents
-        frozenset(zip(cloud[::2], cloud[1::2], strict=True)),
+        dict(_without_intents(vector)),
+        frozenset(_without_intents(cloud)),
         cbor2.dumps([vector, cloud]),
         [*CLAIMS[type_tag](state), *(((dot, "expires at"), at) for dot, at in expiries)],
         type_tag,
         state,
         expiries + _ended_by(cutoffs, type_tag, state),
     )
+
+
+def _without_intents(flat: list[Any]) -> list[Dot]:
+    return [(actor, counter) for actor, counter in zip(flat[::2], flat[1::2], strict=True) if actor[0] != "!"]
 
 
 def _ended_by(cutoffs: list[Any], type_tag: str, state: Any) -> tuple[tuple[Dot, int], ...]:
