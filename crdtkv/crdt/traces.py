@@ -13,11 +13,13 @@ when the node that wrote it, which can tell that its time to live has really pas
 from collections.abc import Iterator
 from typing import Final
 
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.counter import Counter
+from crdtkv.crdt.cutoffs import covered_by, cutoff_of
 from crdtkv.crdt.dotted import Dotted
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.flags import DisableWinsFlag
@@ -80,20 +82,26 @@ def expiring_writes(entry: Entry, actor: Actor) -> dict[Dot, HybridTimestamp]:
 def lasting_removals(entry: Entry) -> list[list[Dot]]:
     """Return, for each member or field that a removal hides for good, all of its dots.
 
-    A removal that expires does so only if it hides no write, which would show again.
+    A removal that expires does so only if it hides no write, which would show again. One that ends with the key does so
+    only if the writes that it hides end then too.
     """
-    expiries = entry.own_expiries
+    covered = EMPTY if cutoff_of(entry.cutoffs) is None else covered_by(entry.cutoffs)
     found: list[list[Dot]] = []
     for state in _leaves(entry.state):
         if isinstance(state, LwwField) and state.is_empty and state.plain is None:
             found.append([*state.versions])
-        found += [
-            [*marks]
-            for marks in _marks_in(state)
-            if (marks and not any(marks.values()))
-            or any(not mark and dot not in expiries for dot, mark in marks.items())
-        ]
+        found += [[*marks] for marks in _marks_in(state) if _is_hidden_for_good(marks, entry, covered)]
     return found
+
+
+def _is_hidden_for_good(marks: Dotted[bool], entry: Entry, covered: CausalContext) -> bool:
+    if all(marks.values()):
+        return False
+    writes = [dot for dot, mark in marks.items() if mark]
+    lasting = [dot for dot, mark in marks.items() if not mark and dot not in entry.own_expiries]
+    if any(dot not in covered for dot in writes):
+        return any(dot not in covered for dot in lasting)
+    return bool(lasting) or not writes
 
 
 def _leaves(state: CausalState) -> Iterator[CausalState]:

@@ -37,6 +37,24 @@ def test_a_removal_goes_with_the_adds_that_it_hides_unless_it_expires():
     assert lasting_removals(everywhere(added, brief)) == []
 
 
+@pytest.mark.parametrize(
+    ("type_tag", "write", "removal"),
+    [
+        ("rwset", ("add", b"m"), ("remove", b"m")),
+        ("map", ("update", ["dwflag", b"f"], "enable"), ("update", ["dwflag", b"f"], "disable")),
+    ],
+)
+def test_a_removal_that_ends_with_its_key_takes_no_write_along_that_outlasts_it(type_tag, write, removal):
+    other = ("add", b"other") if type_tag == "rwset" else ("update", ["flag", b"other"], "enable")
+    first = act(Entry.empty(type_tag), ("c", 1), *other)
+    written, removed = act(first, ("a", 1), *write), act(first, ("b", 1), *removal)
+    outlasted = everywhere(written, act(removed, ("b", 2), "set_expiry", expires_at=10))
+    assert not outlasted.at(10).state.is_empty
+    assert lasting_removals(outlasted) == []
+    covered = act(everywhere(written, removed), ("b", 2), "set_expiry", expires_at=10)
+    assert [sorted(dots) for dots in lasting_removals(covered)] == [[("a", 1), ("b", 1)]]
+
+
 def test_a_key_with_a_value_cannot_be_cleared():
     with pytest.raises(InvalidRequest):
         act(SCORED, ("a", 2), CLEAR)
