@@ -281,12 +281,13 @@ CLASSES: dict[str, FaultClass] = {
         "tombstones that are due, while a fallback replica cannot deliver its hints",
         weight=1,
         kinds=frozenset(),
-        shaped=lambda random, shape: replace(settings.three_nodes(random, shape), nodes=4, partitions=8),
+        shaped=settings.four_nodes,
         weathered=settings.brisk,
         more=storylines.stranded_hints,
         sloppy=0.7,
         collects=True,
     ),
+    "departures": _mixed("mixed: a node that leaves, is lost or replaced", 1, switches.DEPARTURES, settings.four_nodes),
 }
 #: The name for all classes in turn, with runs at large among them.
 EACH = "each"

@@ -13,12 +13,15 @@ from crdtkv.sim.plan.workload import Call
 
 
 def busy_keys(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterator[Call]:
-    """Yield many quorum calls on one counter and one register."""
+    """Yield many quorum calls on one counter and one register, and rare puts of registers that no read repairs."""
     for number in range(200):
         read = _read(random, shape, datacenters, random.uniform(0, seconds), "register", "busy")
         count = replace(read, type="counter")
         put, increment = replace(read, kind="put", argument=f"v{number}"), replace(count, kind="increment", argument=1)
         yield random.choice((read, read, put, replace(read, kind="delete"), count, count, increment))
+    for number in range(int(5 * seconds)):
+        read = _read(random, shape, datacenters, number / 5, "register", f"unread {number % 3}")
+        yield replace(read, kind="put", argument=f"u{number}")
 
 
 def keys_written_once(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterator[Call]:

@@ -106,6 +106,11 @@ def three_nodes(_: Random, shape: Shape) -> Shape:
     return replace(shape, clients=3, calls_in_flight_max=20_000)
 
 
+def four_nodes(random: Random, shape: Shape) -> Shape:
+    """Use one more node than a key has replicas."""
+    return replace(three_nodes(random, shape), nodes=4, partitions=8)
+
+
 def two_datacenters(random: Random, shape: Shape) -> Shape:
     """Use two small data centers, with room for the requests of several clients."""
     shape = replace(shape, datacenters=2, nodes=random.choice((1, 2, 3)), partitions=8)
