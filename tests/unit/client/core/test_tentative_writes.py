@@ -91,3 +91,14 @@ def test_a_retry_is_given_seconds_before_the_next_one_fences_it():
             stage.take_any(MutateRequest)
             sent_at.append(stage.now)
     assert [round(later - earlier) for earlier, later in pairwise(sent_at)] == [0, 2, 2]
+
+
+def test_later_retries_of_a_write_with_a_long_timeout_are_given_more_and_more_time():
+    stage, sent_at = Stage(RING), []
+    stage.begin(Write(KEY, Mutation("put", [b"v"]), LOCAL_QUORUM, 30.0, Observations()))
+    for _ in range(1500):
+        if stage.sent:
+            stage.take_any(MutateRequest)
+            sent_at.append(stage.now)
+        stage.advance(0.01)
+    assert [int(later - earlier) for earlier, later in pairwise(sent_at)] == [0, 2, 2, 3, 4]
