@@ -167,18 +167,22 @@ class Write(OperationCall):
             max(1, link.clock_ms(self._start_by)) if self._may_begin else _ONLY_SEARCHED,
             self.name_generation(self._timeout, self._observations.generation_of(self.identity)),
         )
-        # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
-        patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * len(self._unknown_attempts)
         is_limited = ring_version is not None and self.timeout_s >= LIMITED_FROM_S
-        if self._is_labeled:  # the node is silent for a round trip to another data center
-            patience_s += BEGIN_WITHIN_S
-        elif (self._timeout is not None and ring_version is not None) or (
-            self.view is not None and self.view.unlinked and self.view.lacks_home_beside(link, self.identity)
-        ):
-            patience_s = max(patience_s, min(left_s / 2, LONG_PATIENCE_S))
-        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s, is_limited)
+        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, self._patience_s(left_s), is_limited)
         if ring_version is None and self.view is not None and self.identity.partition(b"\0")[0] in self.view.unlabeled:
             self._request_labels()
+
+    def _patience_s(self, left_s: float) -> float:
+        """Return how long the node may be silent about the attempt that is being sent."""
+        is_tentative = self._ring_version is not None
+        # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
+        patience_s = BEGIN_WITHIN_S * len(self._unknown_attempts) if is_tentative else BEGIN_WITHIN_S
+        if self._is_labeled:  # the node is silent for a round trip to another data center
+            return patience_s + BEGIN_WITHIN_S
+        is_retry, view = is_tentative and self._timeout is not None, self.view
+        if is_retry or (view is not None and view.unlinked and view.lacks_home_beside(self._link, self.identity)):
+            return max(patience_s, min(left_s / 2, LONG_PATIENCE_S))
+        return patience_s
 
     def _allow_more_time(self, now: float) -> None:
         """Let the next attempt begin later: on slow disks it would expire while it waits, and so would each retry."""
