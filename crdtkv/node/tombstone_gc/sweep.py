@@ -5,7 +5,8 @@ The *collector* of a shard is its first home replica in one of its data centers,
 batch, until they are empty. A lane whose batch achieves nothing rests until the next clearance, and continues behind
 that batch. So tombstones that lack consent cost little, and do not hold up the others.
 
-Nothing limits the rate but the batches in flight. Beside clients, a backlog is spread over the settle time (`pace`).
+Nothing limits the rate but the batches in flight. Beside clients, a backlog is spread over the settle time (`pace`),
+and over up to `SLOWDOWN_MAX` times as long while batches queue at some node.
 """
 
 from collections import deque
@@ -20,6 +21,10 @@ BATCHES_IN_FLIGHT: Final = 8
 #: The least size of a batch beside clients, and the number of recent batches whose durations decide on a larger one.
 SMALL_BATCH: Final = 16
 TIMED_BATCHES: Final = 32
+#: Beside clients, the pause after a batch grows to this multiple of the queueing delay.
+PAUSE_PER_DELAY: Final = 4
+#: The bound on that growth. A barrier and this many settle times must fit into `COLLECTED_WITHIN_S`.
+SLOWDOWN_MAX: Final = 4
 #: One step surveys at most so many lanes, and counts so many rows in each.
 SURVEY_LANES: Final = 16
 SURVEY_ROWS: Final = 128
@@ -120,7 +125,15 @@ class Sweep:
             yields = self._cluster.has_clients or bool(self._cluster.busy)
             key_s = pause_after(1, self._backlog, self._parts.horizons.settle_s) if yields else 0.0
             taken = self._begin_batches(self._clearance, self._batch_size(key_s))
-            self._batch_at = now_s + max(PAUSE_S, taken * key_s)
+            self._batch_at = now_s + max(PAUSE_S, self._backed_off(taken * key_s))
+
+    def _backed_off(self, pause_s: float) -> float:
+        """Lengthen a pause if the last batch took longer than the fastest: requests wait in the same queues.
+
+        The slowdown is bounded, so the rate still grows with the backlog.
+        """
+        delay_s = self._durations_s[-1] - min(self._durations_s) if self._durations_s else 0.0
+        return min(max(pause_s, PAUSE_PER_DELAY * delay_s), SLOWDOWN_MAX * pause_s)
 
     def _batch_size(self, key_s: float) -> int:
         """Return the smallest batch that sustains a pace of `key_s` per key: requests wait while a node handles one.

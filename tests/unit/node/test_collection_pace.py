@@ -14,6 +14,7 @@ from crdtkv.node.membership import load_meter
 from crdtkv.node.replica import tombstones
 from crdtkv.node.tombstone_gc import sweep
 from crdtkv.node.tombstone_gc.batch import Batch
+from crdtkv.node.tombstone_gc.pace import KEYS_PER_S_MIN
 from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT, SMALL_BATCH
 from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.storage import rows
@@ -152,6 +153,27 @@ def test_beside_clients_batches_grow_with_a_lasting_delay_but_not_in_a_stall(mon
         world.settle(0.2)
     assert len(sizes) > 20
     assert (max(sizes) > 2) == grows
+
+
+@pytest.mark.interpreted
+def test_beside_clients_collection_backs_off_while_batches_queue_and_then_recovers(monkeypatch):
+    world, _ = due_beside_clients(monkeypatch, 6000)
+    collection = world.cores["eu-1"].parts.collection
+    world.settle(SETTLE_MAX_S)
+    share = collection.snapshot["due"]
+    while collection.snapshot["due"] == share:
+        world.settle(world.tick_s)
+    world.tick_s = 0.02
+
+    def rate_with(delay_s):
+        world.delay_s = delay_s
+        world.settle(2)
+        before = collection.snapshot["due"]
+        world.settle(5)
+        return (before - collection.snapshot["due"]) / 5
+
+    assert rate_with(0.2) == pytest.approx(KEYS_PER_S_MIN / 4, rel=0.3)
+    assert rate_with(0.0) == pytest.approx(KEYS_PER_S_MIN, rel=0.1)
 
 
 def heap_bytes(world, name):
