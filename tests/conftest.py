@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from crdtkv.local.cluster import LocalCluster
 from crdtkv.version import BUILD
 from tests.randomness import configure_hypothesis
 
@@ -75,6 +76,20 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if BUILD == "compiled" and item.get_closest_marker("interpreted"):
             item.add_marker(pytest.mark.skip(reason="replaces methods of a class, and the classes are compiled"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Any:
+    """Add the end of the nodes' logs to a failure. Later runs delete the files."""
+    report = yield
+    if report.failed:
+        fixtures = getattr(item, "funcargs", {})
+        values = [one for value in fixtures.values() for one in (value if type(value) is tuple else [value])]
+        directories = {one.directory for one in values if isinstance(one, LocalCluster)}
+        directories |= {fixtures["tmp_path"]} if "tmp_path" in fixtures else set()
+        for log in sorted({log for directory in directories for log in directory.rglob("node.log")}):
+            report.sections.append((str(log), "\n".join(log.read_text(errors="replace").splitlines()[-15:])))
+    return report
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
