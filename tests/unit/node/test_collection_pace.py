@@ -10,6 +10,7 @@ import pytest
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
+from crdtkv.node.admin.backlogs import COLLECTED_WITHIN_S
 from crdtkv.node.membership import load_meter
 from crdtkv.node.replica import tombstones
 from crdtkv.node.tombstone_gc import sweep
@@ -161,7 +162,9 @@ def test_beside_clients_collection_backs_off_while_batches_queue_and_then_recove
     collection = world.cores["eu-1"].parts.collection
     world.settle(SETTLE_MAX_S)
     share = collection.snapshot["due"]
+    until_s = world.now_s + COLLECTED_WITHIN_S
     while collection.snapshot["due"] == share:
+        assert world.now_s < until_s
         world.settle(world.tick_s)
     world.tick_s = 0.02
 
