@@ -18,7 +18,7 @@ from crdtkv.resp.families.key_commands import atomic_commands_on
 from crdtkv.resp.protocol.replies import OK, Failure, NoArray, Reply, Status
 from crdtkv.resp.protocol.table import BLIND_WRITES, Arguments, Command, Table
 from crdtkv.resp.scripting.scripts import Scripts, check_cluster
-from crdtkv.resp.stored.draft import STEPS_AT_ONCE, TOO_MANY_WRITES, Draft, SecondKey, second_key
+from crdtkv.resp.stored.draft import OVERFULL, STEPS_AT_ONCE, Draft, SecondKey, second_key
 
 #: The most memory of one queue; each argument counts as `_ARGUMENT_BYTES` more than it has.
 QUEUE_BYTES_MAX = 64 * 1024 * 1024
@@ -29,6 +29,8 @@ _WITHOUT_KEYS = {"acl", "client", "command", "config", "echo", "info", "ping", "
 _OF_DATABASE = {"dbsize", "flushdb", "keys", "scan", "script"}
 #: Blind writes that keep losing against other clients become a batch once they have run so many commands in vain.
 _WASTED_MAX = 600
+#: A longer transaction is committed alone: a run in a group that fails would count as wasted.
+_GROUPED_MAX = 16
 #: The writes that leave a counter a counter, as Python programs expect to find it.
 _OF_COUNTERS = {
     "incr", "incrby", "decr", "decrby", "del", "unlink", "expire", "pexpire", "expireat", "pexpireat", "persist",
@@ -153,7 +155,10 @@ class Transactions:
             return replies
 
         try:
-            replies = await (keys.atomically(key, run) if writes else run(Draft(await keys.snapshot(key, False))))
+            if writes:
+                replies = await keys.atomically(key, run, kind=_kind_of(queue))
+            else:
+                replies = await run(Draft(await keys.snapshot(key, False)))
         except (SecondKey, Forbidden):
             return {}
         except (InvalidRequest, ValueTooLarge):
@@ -171,7 +176,7 @@ class Transactions:
         for call in queue:
             replies.append(await Call(call.name, table[call.name], call.arguments).run())
             if draft.is_overfull:
-                raise InvalidRequest(f"{TOO_MANY_WRITES}: nothing was applied")
+                raise InvalidRequest(OVERFULL)
             if len(replies) % STEPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
         if draft.other_key is not None:
@@ -188,6 +193,13 @@ class Transactions:
             raise InvalidRequest(f"{name} without MULTI")
         self.reset()
         return queue
+
+
+def _kind_of(queue: list[Call]) -> tuple[str, ...] | None:
+    """Return what the transactions of a group have in common. A script in one could fail for lack of room."""
+    if len(queue) > _GROUPED_MAX or any(call.name.startswith("eval") for call in queue):
+        return None
+    return tuple(call.name for call in queue)
 
 
 def _keys_of(call: Call) -> Arguments:

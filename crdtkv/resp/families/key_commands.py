@@ -17,6 +17,7 @@ from crdtkv.resp.families.strings import Strings
 from crdtkv.resp.protocol.arguments import InCommand
 from crdtkv.resp.protocol.replies import Reply, Status
 from crdtkv.resp.protocol.table import Arguments, Command, Table
+from crdtkv.resp.stored.draft import Draft
 from crdtkv.resp.stored.keyspace import Keyspace
 
 
@@ -29,11 +30,11 @@ def commands_on(keyspace: Keyspace) -> Table:
     return table
 
 
-def atomic_commands_on(draft: Keyspace) -> Table:
+def atomic_commands_on(draft: Draft) -> Table:
     """Return the commands that a script or a watched transaction may use."""
 
     async def time(_: Arguments) -> Reply:
-        return [b"%d" % part for part in divmod(1000 * draft.now_ms, 1_000_000)]
+        return [b"%d" % part for part in divmod(draft.now_us, 1_000_000)]
 
     async def echo(arguments: Arguments) -> Reply:
         if arguments[1:]:

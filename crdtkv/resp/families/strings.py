@@ -87,7 +87,7 @@ class Strings:
                 return old
             return OK if is_set else None
 
-        return await self._keyspace.atomically(key, change)
+        return await self._keyspace.atomically(key, change, kind="set")
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:
         key, duration, value = arguments
@@ -163,7 +163,7 @@ class Strings:
             await draft.delete(draft.key, draft.types)
             return old
 
-        return await self._keyspace.atomically(arguments[0], change)
+        return await self._keyspace.atomically(arguments[0], change, kind="getdel")
 
     async def _append(self, arguments: Arguments) -> Reply:
         return await self._rewrite(arguments[0], lambda old: old + arguments[1])
@@ -199,7 +199,7 @@ class Strings:
             draft.set_string(stored(new), KEPT)
             return len(new)
 
-        return await self._keyspace.atomically(key, change)
+        return await self._keyspace.atomically(key, change, kind="rewrite")
 
     async def _count(self, key: bytes, function: Callable[[bytes | None], bytes]) -> bytes:
         """Increment a string to a function of it; return the new string."""
@@ -209,7 +209,7 @@ class Strings:
             draft.count_to(new)
             return new
 
-        return await self._keyspace.atomically(key, change)
+        return await self._keyspace.atomically(key, change, kind="count")
 
 
 async def _string_of(draft: Draft) -> bytes | None:

@@ -21,7 +21,7 @@ from crdtkv.resp.scripting.script_workers import (
     Job,
     framed,
 )
-from crdtkv.resp.stored.draft import TOO_MANY_WRITES, Draft, Snapshot
+from crdtkv.resp.stored.draft import OVERFULL, Draft, Snapshot
 
 #: The most memory of the process. It bounds what a script makes Python allocate, by its reply or by `cjson`.
 PROCESS_BYTES_MAX: Final = 512 * 1024 * 1024
@@ -52,7 +52,7 @@ class Runner:
         except ScriptError as error:
             done = Done(Failure(f"{error} script: {job.digest.decode()}"))
         if draft.is_overfull:
-            done = Done(Failure(f"ERR {TOO_MANY_WRITES}: nothing was applied"))
+            done = Done(Failure(f"ERR {OVERFULL}"))
         return done._replace(
             other_key=draft.other_key,
             has_used_key=draft.is_used,

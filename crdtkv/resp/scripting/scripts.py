@@ -16,7 +16,7 @@ from crdtkv.resp.protocol.numbers import integer
 from crdtkv.resp.protocol.replies import OK, Failure, Reply
 from crdtkv.resp.protocol.table import NO_KEYS, Arguments, Command, Table, reads, writes
 from crdtkv.resp.scripting.script_workers import Job, Workers
-from crdtkv.resp.stored.draft import STEPS_AT_ONCE, Draft, second_key
+from crdtkv.resp.stored.draft import OVERFULL, STEPS_AT_ONCE, Draft, second_key
 from crdtkv.resp.stored.keyspace import Keyspace
 from crdtkv.resp.stored.stored_keys import StoredKeys
 from crdtkv.resp.stored.values import quoted
@@ -80,12 +80,17 @@ class Scripts:
             return await self._run_on(keyspace, other.key, job, True)
 
     async def _run_on(self, keys: StoredKeys, key: bytes, job: Job, is_certain: bool) -> Reply:
-        run = partial(self._run, job, is_certain)
+        async def run(draft: Draft) -> Reply:
+            reply = await self._run(job, is_certain, draft)
+            if isinstance(reply, Failure) and reply.text == f"ERR {OVERFULL}":
+                raise InvalidRequest(OVERFULL)  # it may fit without the others of its group
+            return reply
+
         if not key:
             return await run(Draft(keys.no_snapshot()))
-        return (
-            await run(Draft(await keys.snapshot(key, False))) if job.is_read_only else await keys.atomically(key, run)
-        )
+        if job.is_read_only:
+            return await run(Draft(await keys.snapshot(key, False)))
+        return await keys.atomically(key, run, kind=job.digest)
 
     async def _run(self, job: Job, is_certain: bool, draft: Draft) -> Reply:
         """Run a script, and apply its effects to a draft. Unless the key `is_certain`, raise `_OtherKey`."""

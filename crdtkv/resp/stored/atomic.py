@@ -15,7 +15,6 @@ the string (`string_values`), so the value is right after each write, however lo
 
 import contextlib
 import os
-from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from crdtkv.causality.context import CausalContext
@@ -29,7 +28,8 @@ from crdtkv.crdt.guards import EXPIRY, HISTORY, guard_of
 from crdtkv.crdt.intents import DELETED
 from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge
 from crdtkv.resp.stored.draft import KEPT, Draft, Lifetime
-from crdtkv.resp.stored.keyspace import STRINGS, Guard, T, left_over
+from crdtkv.resp.stored.groups import Member, carry_out
+from crdtkv.resp.stored.keyspace import STRINGS, Guard, left_over
 from crdtkv.resp.stored.precedence import with_basis
 from crdtkv.resp.stored.steps import is_removal
 from crdtkv.resp.stored.string_values import ACTOR, String, stored_form
@@ -48,29 +48,28 @@ _TURN_MS: Final = 500
 _WITH_SLOTS: Final = ("counter", "board", "map")
 
 
-async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool) -> T:
-    """See `Keyspace.atomically`."""
+async def atomically(keys: "StoredKeys", own: Member, overwrites: bool) -> None:
+    """Try a change until it is done, in a group of its own or of another. See `Keyspace.atomically`."""
     decided: Entry | None = None
     turn = os.urandom(8)
     async for _ in attempts():
-        async with keys.turn(key):
+        async with keys.turn(own.key):
             for left in reversed(range(_IN_ONE_TURN)):
-                snapshot = await keys.snapshot(key, overwrites)
+                if own.is_done:
+                    break
+                group = keys.groups.led_by(own)
+                snapshot = await keys.snapshot(own.key, overwrites)
                 if decided is not None and _is_ahead(decided, snapshot.register):
                     # It has yet to arrive from the deciding data center.
                     snapshot.entries["register"] = decided.to_bytes()
                     snapshot = snapshot._replace(siblings=[], register=decided.to_bytes())
                 draft = Draft(snapshot)
-                result = await change(draft)
                 # The next command of this gateway would wait for the node's turn, while this one waits for it to end.
                 commit = _Commit(keys, draft, overwrites, turn, _TURN_MS if left else 0)
-                try:
-                    await commit.run()
-                except GuardFailed:
-                    decided = commit.refused_at
-                else:
-                    return result
-    raise AssertionError("attempts end with an error")
+                await carry_out(group, draft, commit.run)
+                decided = commit.refused_at
+        if own.is_done:
+            return
 
 
 def _is_ahead(decided: Entry, read: bytes | None) -> bool:
@@ -95,12 +94,13 @@ class _Commit:
         self._overwrites = overwrites
         self._register = _register_in(draft.snapshot.register)
         self._has_overtaken = draft.snapshot.register != draft.snapshot.entries.get("register")
-        self._expected = self._writes_of(self._register)
+        self._expected: list[object] = []
         self.refused_at: Entry | None = None
 
     async def run(self) -> None:
         """Write the effects. Raises `GuardFailed` if the key has changed, and nothing was written."""
         draft = self._draft
+        self._expected = self._writes_of(self._register)
         changed = [tag for tag in draft.types if any(effect.type_tag == tag for effect in draft.effects)]
         gone = [tag for tag in draft.had if tag not in draft.types]
         grants = any(

@@ -30,6 +30,7 @@ from crdtkv.resp.stored.values import quoted, stored
 #: The operation of a register that makes it a number, by an increment.
 ADD: Final = "add"
 TOO_MANY_WRITES: Final = f"a script or transaction can write to a collection at most {STEPS_MAX - 1} times"
+OVERFULL: Final = f"{TOO_MANY_WRITES}: nothing was applied"
 #: After so many commands or effects on a draft, the gateway lets other connections go on.
 STEPS_AT_ONCE: Final = 200
 
@@ -111,6 +112,8 @@ class Draft(Keyspace):
         self.is_last: Callable[[Draft], bool] = lambda _: False
         for effect in effects:
             self.apply(effect)
+        #: What `TIME` answers. It differs between the scripts that write to one draft, which may name members by it.
+        self.now_us = 1000 * snapshot.now_ms + min(len(self.effects), 999)
 
     @property
     def types(self) -> list[str]:
@@ -231,6 +234,7 @@ class Draft(Keyspace):
         key: bytes,
         change: Callable[["Draft"], Awaitable[T]],
         overwrites: bool = False,
+        kind: object = None,
     ) -> T:
         """Run `change`; its effects are committed with all others."""
         self._check(key)

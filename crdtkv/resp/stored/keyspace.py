@@ -119,10 +119,13 @@ class Keyspace(ABC):
         """Add to the counter of a key and return its value; None, and add nothing, if it is to be a string."""
 
     @abstractmethod
-    async def atomically(self, key: bytes, change: Callable[["Draft"], Awaitable[T]], overwrites: bool = False) -> T:
+    async def atomically(
+        self, key: bytes, change: Callable[["Draft"], Awaitable[T]], overwrites: bool = False, kind: object = None
+    ) -> T:
         """Run `change` on a draft of a key, and commit its effects; again if the key has changed meanwhile.
 
         If it `overwrites`, its effects do not depend on the old value of a collection, which may then change.
+        Changes of the same `kind` may share a draft (`groups`), so they must not rely on its snapshot.
         """
 
     @abstractmethod

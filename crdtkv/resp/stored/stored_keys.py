@@ -30,6 +30,7 @@ from crdtkv.quorum.level import LOCAL_QUORUM, ONE, ConsistencyLevel
 from crdtkv.resp.protocol.numbers import sum_of
 from crdtkv.resp.stored.atomic import APART_MS, atomically
 from crdtkv.resp.stored.draft import Draft, Snapshot
+from crdtkv.resp.stored.groups import Groups, Member
 from crdtkv.resp.stored.keyspace import (
     COLLECTIONS,
     IS_ABSENT,
@@ -69,6 +70,7 @@ class StoredKeys(Keyspace):
         self.scope = scope_of(bucket)
         self._executor = self.scope.executor
         self._turns = Turns()
+        self.groups = Groups()
         self._ahead_ms = 0
         self._compared_s = -CLOCK_S
         self._told: TopologyReply | None = None
@@ -306,9 +308,17 @@ class StoredKeys(Keyspace):
                 raise
             return total  # it has counted in any case
 
-    async def atomically(self, key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool = False) -> T:
+    async def atomically(
+        self, key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool = False, kind: object = None
+    ) -> T:
         """See `Keyspace`."""
-        return await atomically(self, key, change, overwrites)
+        member = Member(key, kind, change)
+        with self.groups.offering(member):
+            await atomically(self, member, overwrites)
+        if member.error is not None:
+            raise member.error
+        result: T = member.result
+        return result
 
     async def exclusively(self, key: bytes, claim: Callable[[Keyspace], Awaitable[T]]) -> T:
         """See `Keyspace`."""

@@ -143,6 +143,22 @@ async def test_a_key_is_linearizable_through_two_gateways(commands, prefix):
         await scripts.close()
 
 
+@pytest.mark.parametrize(("commands", "prefix"), [(ON_STRINGS, ""), (ON_HASHES, "v")], ids=["numbers", "hashes"])
+async def test_commands_that_share_commits_are_linearizable(commands, prefix):
+    """Many connections that use few commands form groups."""
+    scripts = Scripts()
+    try:
+        for seed in range(scaled(6)):
+            world, random = World(seed), Random(seed)
+            one, other = (Racing(world, number, scripts) for number in (1, 2))
+            connections = [other, *(one.connected_again() for _ in range(5))]
+            few = dict(random.sample([*commands.items()], 4))
+            history = await history_of(connections, "k", prefix, few, random)
+            assert why_swaps_not_linearizable(history) is None, history
+    finally:
+        await scripts.close()
+
+
 @pytest.mark.parametrize("prefix", ["v", ""], ids=["text", "numbers"])
 @pytest.mark.parametrize("fault", ["unreachable", "crashed"])
 async def test_sets_and_conditional_writes_are_linearizable_without_the_first_replica(prefix, fault):
