@@ -182,19 +182,21 @@ class Hashes:
 
     async def _count(self, key: bytes, name: bytes, function: Callable[[bytes], bytes]) -> bytes:
         """Increment a field to a function of it, as a register."""
+        return await self._keyspace.in_turn(key, "hincrby", lambda on: Hashes(on)._count_now(key, name, function))
+
+    async def _count_now(self, key: bytes, name: bytes, function: Callable[[bytes], bytes]) -> bytes:
         keyspace = self._keyspace
-        async with keyspace.turn(key):
-            found, entry, guard = await self._fields(key, [name])
-            states, read = found.get(name, {}), entry.context
-            old = _shown(states) if states else b"0"
-            before = _string_of(states)
-            if not states.keys() <= {*STRINGS}:
-                before = overwritten(None, None, stored(old), read)
-            after = incremented(before, function(old), read, keyspace.datacenter, keyspace.now_ms)
-            steps = field_steps(keyspace, _put(name, after, [*states]))
-            if keyspace.features.kept_field_expiry and keyspace.may_expire(entry):
-                steps = [[KEEP, name, *step] for step in steps]
-            await keyspace.write_all("map", key, steps, guard)
+        found, entry, guard = await self._fields(key, [name])
+        states, read = found.get(name, {}), entry.context
+        old = _shown(states) if states else b"0"
+        before = _string_of(states)
+        if not states.keys() <= {*STRINGS}:
+            before = overwritten(None, None, stored(old), read)
+        after = incremented(before, function(old), read, keyspace.datacenter, keyspace.now_ms)
+        steps = field_steps(keyspace, _put(name, after, [*states]))
+        if keyspace.features.kept_field_expiry and keyspace.may_expire(entry):
+            steps = [[KEEP, name, *step] for step in steps]
+        await keyspace.write_all("map", key, steps, guard)
         return after.text
 
     async def _change(self, key: bytes, changes: list[Step], guard: Guard = None) -> None:

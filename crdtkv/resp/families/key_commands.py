@@ -26,7 +26,7 @@ def commands_on(keyspace: Keyspace) -> Table:
     table: Table = {}
     for group in (Keys, Strings, Sets, Hashes, SortedSets, Ranges, Sketches, Expiry, Copies, Combinations):
         for name, command in group(keyspace).table.items():
-            table[name] = _in_turn(keyspace, command) if command.takes_turns else command
+            table[name] = _in_turn(keyspace, name, command) if command.takes_turns else command
     return table
 
 
@@ -44,9 +44,10 @@ def atomic_commands_on(draft: Draft) -> Table:
     return commands_on(draft) | {"time": Command(time, 1), "echo": Command(echo, 2), "ping": Command(echo, -1)}
 
 
-def _in_turn(keyspace: Keyspace, command: Command) -> Command:
+def _in_turn(keyspace: Keyspace, name: str, command: Command) -> Command:
     async def run(arguments: Arguments) -> Reply:
-        async with keyspace.turn(arguments[0]):
-            return await command.run(arguments)
+        return await keyspace.in_turn(
+            arguments[0], name, lambda on: (command if on is keyspace else commands_on(on)[name]).run(arguments)
+        )
 
     return command._replace(run=run)

@@ -87,7 +87,7 @@ class Strings:
                 return old
             return OK if is_set else None
 
-        return await self._keyspace.atomically(key, change, kind="set")
+        return await self._keyspace.atomically(key, change, kind=(has_ended, *sorted(flags)))
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:
         key, duration, value = arguments

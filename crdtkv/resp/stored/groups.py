@@ -21,7 +21,7 @@ MEMBERS_MAX: Final = 64
 #: No further member runs after so many effects, or so long: the group must fit into one write and one turn.
 EFFECTS_MAX: Final = STEPS_MAX // 2
 COMPUTE_MAX_S: Final = 0.1
-#: The refusals of a commit that one member may have caused.
+#: The refusals of a commit that one member may have caused. Each member then tries alone.
 _OF_ONE_MEMBER: Final = (InvalidRequest, ValueTooLarge, Forbidden)
 
 
@@ -65,26 +65,19 @@ class Groups:
 
 
 async def carry_out(group: list[Member], draft: Draft, commit: Callable[[], Awaitable[None]]) -> None:
-    """Run the first members of a group, and commit their effects. Those that are not done then must try again."""
-    members: list[Member] = []
-    until_s, is_conditional = time.monotonic() + COMPUTE_MAX_S, False
-    try:
-        for member in group:
-            members.append(member)
-            member.result = await member.change(draft)
-            draft.is_conditional = is_conditional = is_conditional or draft.is_conditional
-            if len(draft.effects) >= EFFECTS_MAX or time.monotonic() >= until_s:
-                break
-    except CrdtkvError as error:
-        _refuse(members, error)
-        return
+    """Run the first members of a group, and commit their effects. Those that are not done then must try again.
+
+    Raises the error of the leader's own change.
+    """
+    members = await _run(group, draft)
     try:
         await commit()
     except GuardFailed:
         pass
     except CrdtkvError as error:
-        if isinstance(error, _OF_ONE_MEMBER) and not error.maybe_applied:
-            _refuse(members, error)
+        if members[1:] and isinstance(error, _OF_ONE_MEMBER) and not error.maybe_applied:
+            for member in members:
+                member.kind = None
         else:
             _end(members, error)
     except BaseException:  # the leader was canceled, but its write may still be applied
@@ -94,12 +87,29 @@ async def carry_out(group: list[Member], draft: Draft, commit: Callable[[], Awai
         _end(members, None)
 
 
-def _refuse(members: list[Member], error: CrdtkvError) -> None:
-    """Handle an error before anything was written. Several members each try alone, so that it fails only its cause."""
-    if len(members) == 1:
-        _end(members, error)
-    for member in members:
-        member.kind = None
+async def _run(group: list[Member], draft: Draft) -> list[Member]:
+    """Run as many members as can share a commit, and return them."""
+    until_s = time.monotonic() + COMPUTE_MAX_S
+    group[0].result = await group[0].change(draft)
+    for count, member in enumerate(group[1:], 1):
+        if len(draft.effects) >= EFFECTS_MAX or time.monotonic() >= until_s:
+            return group[:count]
+        if not await _joins(member, draft):
+            draft.begin(draft.snapshot, ())
+            return await _run(group[:count], draft)
+    return group
+
+
+async def _joins(member: Member, draft: Draft) -> bool:
+    """Run a member after others; return False if it might have fared differently after their commit."""
+    was_conditional, life = draft.is_conditional, draft.life
+    # Only the commit applies the bucket's default expiry.
+    awaits_expiry = bool(draft.types) and life.ttl_s is None and not (life.keeps and draft.had)
+    try:
+        member.result = await member.change(draft)
+    except CrdtkvError:
+        return False
+    return draft.is_conditional == was_conditional and not (awaits_expiry and draft.reads_expiry)
 
 
 def _end(members: list[Member], error: CrdtkvError | None) -> None:

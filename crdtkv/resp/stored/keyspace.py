@@ -140,6 +140,10 @@ class Keyspace(ABC):
         """Hold back the other writes of this gateway to some keys, which would fail the guards of the caller."""
         return contextlib.nullcontext()
 
+    async def in_turn(self, key: bytes, kind: str, command: Callable[["Keyspace"], Awaitable[T]]) -> T:
+        """Run a command on a collection, whose guard would fail beside another command of its `kind`."""
+        return await command(self)
+
     async def string(self, key: bytes, other_types: Sequence[str] = (*TYPES,)[1:]) -> bytes | None:
         """Return a string, None if the key has none. Raises `WrongType` if it has another one of `other_types`."""
         register = (await self.states(key, STRINGS[:1])).get("register")

@@ -29,6 +29,7 @@ from crdtkv.features import Features
 from crdtkv.quorum.level import LOCAL_QUORUM, ONE, ConsistencyLevel
 from crdtkv.resp.protocol.numbers import sum_of
 from crdtkv.resp.stored.atomic import APART_MS, atomically
+from crdtkv.resp.stored.contended import in_turn
 from crdtkv.resp.stored.draft import Draft, Snapshot
 from crdtkv.resp.stored.groups import Groups, Member
 from crdtkv.resp.stored.keyspace import (
@@ -333,6 +334,10 @@ class StoredKeys(Keyspace):
     def turn(self, *_keys: bytes) -> contextlib.AbstractAsyncContextManager[None]:
         """See `Keyspace`."""
         return self._turns.of(*_keys)
+
+    async def in_turn(self, key: bytes, kind: str, command: Callable[[Keyspace], Awaitable[T]]) -> T:
+        """See `Keyspace`."""
+        return await in_turn(self, key, kind, command)
 
     async def _read(self, key: bytes, types: Sequence[str]) -> tuple[dict[str, bytes], dict[str, Any]]:
         """Return the entries of a key, and their states that have a value.

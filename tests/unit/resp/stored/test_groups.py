@@ -7,7 +7,8 @@ import pytest
 import pytest_asyncio
 
 from crdtkv.errors import WriteTimeout
-from crdtkv.resp.stored import groups
+from crdtkv.resp.stored import contended, groups
+from tests.unit.node.several_nodes import Cluster, config
 from tests.unit.resp.in_memory import Gateway
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
@@ -38,10 +39,10 @@ class Counting(Gateway):
         return asyncio.ensure_future(other.transaction(*command.split(";")) if ";" in command else other(command))
 
     async def in_line(self, command):
-        """Start a command, and return its task once it waits for the turn of `k`."""
-        line = self.keys._turns._lines[b"k"]
-        length, task = line.length, self.started(command)
-        while line.length == length and not task.done():  # noqa: ASYNC110 - a line has no event
+        """Start a command, and return its task once a group can take it."""
+        waiting = self.keys.groups._waiting.values()
+        length, task = sum(map(len, waiting)), self.started(command)
+        while sum(map(len, waiting)) == length and not task.done():  # noqa: ASYNC110 - a line has no event
             await asyncio.sleep(0)
         return task
 
@@ -57,6 +58,7 @@ class Counting(Gateway):
 @pytest_asyncio.fixture
 async def redis(monkeypatch):
     monkeypatch.setattr(groups, "COMPUTE_MAX_S", math.inf)
+    monkeypatch.setattr(contended, "PATIENCE_S", 0)
     redis = Counting()
     yield redis
     await redis.scripts.close()
@@ -76,6 +78,9 @@ async def redis(monkeypatch):
         ("PING", "INCR k; EXPIRE k {0}00 NX", "GET k"),
         ("PING", "ZADD k {0} m{0}; ZREMRANGEBYRANK k 0 -4; ZCARD k", "ZRANGE k 0 -1"),
         ("HSET k f 1", "HINCRBY k f {0}; HGET k f", "HGETALL k"),
+        ("HSET k f 1", "HINCRBY k f {0}", "HGETALL k"),
+        ("ZADD k 1 a 2 b 3 c", "ZPOPMIN k", "ZCARD k"),
+        ("SADD k a", "SPOP k", "SCARD k"),
     ],
 )
 async def test_eight_commands_take_one_commit_and_act_as_if_in_sequence(redis, before, command, read):
@@ -107,8 +112,9 @@ async def test_a_group_that_loses_against_another_gateway_counts_once(redis):
 
 async def test_a_command_that_fails_does_not_fail_its_group(redis):
     await redis("SET k 0")
-    first, [wrong], last = await redis.together(["INCR k", f"INCRBY k {2**63 - 1}", "INCR k"])
-    assert (first, wrong[:4], last, await redis("GET k")) == ([":1"], "-ERR", [":2"], ["2"])
+    *first, [wrong], last = await redis.together(["INCR k", "INCR k", f"INCRBY k {2**63 - 1}", "INCR k"])
+    assert (first, wrong[:4], last, await redis("GET k")) == ([[":1"], [":2"]], "-ERR", [":3"], ["3"])
+    assert redis.commits == 2
 
 
 async def test_a_command_that_makes_the_write_too_large_does_not_fail_its_group(redis):
@@ -150,12 +156,31 @@ async def test_a_command_that_arrives_after_the_read_is_not_answered_from_it(red
     assert (await redis(read), await late[0]) == ([":1"], [":2"])
 
 
-async def test_a_group_is_a_conditional_write_if_any_member_needs_one(redis):
+async def test_a_transaction_does_not_become_conditional_by_its_group(redis):
     await redis.together(["SET k a NX; EXPIRE k 900", "SET k b; EXPIRE k 900"])
-    decided = [
-        core.parts.kernel.step.stats.counters.get("proposals_decided", 0) for core in redis.cluster.cores.values()
-    ]
-    assert (redis.commits, sum(decided)) == (1, 1)
+    counters = [core.parts.kernel.step.stats.counters for core in redis.cluster.cores.values()]
+    assert (redis.commits, sum(one.get("proposals_decided", 0) for one in counters)) == (2, 1)
+
+
+@pytest.mark.parametrize("write", ["INCR k", "APPEND k x", "SADD k a"])
+async def test_later_commands_see_the_default_expiry_of_a_new_key(write):
+    redis = Counting(Cluster(config(buckets={"default": {"ttl_s": 1000}})))
+    answers = await redis.together(3 * [f"{write}; TTL k"])
+    assert [ttl for _, ttl in answers[1:]] == 2 * [":1000"]
+
+
+async def test_a_pop_whose_groups_keep_losing_runs_alone(redis, monkeypatch):
+    snapshot, added = redis.keys.snapshot, []
+
+    async def overtaken(*arguments):
+        found = await snapshot(*arguments)
+        added.append(await Gateway(redis.cluster)(f"ZADD k 9 new{len(added)}"))
+        return found
+
+    await redis("ZADD k 1 a 2 b")
+    monkeypatch.setattr(redis.keys, "snapshot", overtaken)
+    assert sorted(await redis.together(2 * ["ZPOPMIN k"])) == [["a", "1"], ["b", "2"]]
+    assert len(added) > contended.RUNS_MAX
 
 
 async def test_the_scripts_of_a_group_see_distinct_times(redis):
