@@ -4,7 +4,7 @@
 |------------------------|------------------------------------------------------------------|
 | a string               | a conditional write of its register, or of its expiry alone      |
 | another type           | a guarded write, with all operations as one sequence             |
-| no value               | a conditional or guarded delete                                  |
+| no value               | a conditional or guarded delete, or the removal of its members   |
 | no effects were made   | a conditional read, unless the key is a collection or a counter  |
 
 A transaction whose commands need no conditional write commits a string by a guarded one, and confirms no read.
@@ -29,7 +29,7 @@ from crdtkv.crdt.intents import DELETED
 from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge
 from crdtkv.resp.stored.draft import KEPT, Draft, Lifetime
 from crdtkv.resp.stored.groups import Member, carry_out
-from crdtkv.resp.stored.keyspace import STRINGS, Guard, left_over
+from crdtkv.resp.stored.keyspace import COLLECTIONS, STRINGS, Guard, left_over
 from crdtkv.resp.stored.precedence import with_basis
 from crdtkv.resp.stored.steps import is_removal
 from crdtkv.resp.stored.string_values import ACTOR, String, stored_form
@@ -120,6 +120,8 @@ class _Commit:
         elif gone[:1] == ["register"]:
             await self._delete_string()
             gone = [tag for tag in gone if tag not in STRINGS]
+        elif gone and gone[0] in COLLECTIONS and ["delete"] not in draft.steps_of(gone[0]):
+            await self._write(gone.pop(0), True)  # after a delete, a restore would skip the key
         elif gone:
             await self._delete(gone.pop(0))
         elif draft.had[:1] in ([], ["register"]) and draft.features.conditional_writes and not self._overwrites:

@@ -6,6 +6,8 @@ import math
 import pytest
 import pytest_asyncio
 
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.intents import DELETED
 from crdtkv.errors import WriteTimeout
 from crdtkv.resp.stored import contended, groups
 from tests.unit.node.several_nodes import Cluster, config
@@ -193,3 +195,21 @@ async def test_a_group_that_has_read_the_expiry_runs_again_if_that_changes(redis
     redis.before_write = "EXPIRE k 900"
     answers = await redis.together(2 * ["TTL k; APPEND k x"])
     assert [int(ttl[1:]) > 0 for ttl, _ in answers] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("type_tag", "add", "command"),
+    [
+        ("set", "SADD k a", "SPOP k"),
+        ("board", "ZADD k 1 a", "ZPOPMIN k"),
+        ("map", "HSET k f v", "HGET k f; HDEL k f"),
+        ("set", "SADD k a", "SCARD k; DEL k"),
+    ],
+)
+async def test_only_a_delete_keeps_a_restore_from_merging_into_an_emptied_collection(redis, type_tag, add, command):
+    await redis(add), await redis("EXPIRE k 900")
+    await redis.together(2 * [command])
+    entry = Entry.from_bytes(await redis.keys.reading(type_tag, b"k"))
+    assert (entry.is_tombstone, DELETED in entry.context) == (True, " DEL " in command)
+    await redis(add)
+    assert await redis("TTL k") == [":-1"]
