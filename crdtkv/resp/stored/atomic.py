@@ -51,9 +51,9 @@ _WITH_SLOTS: Final = ("counter", "board", "map")
 async def atomically(keys: "StoredKeys", own: Member, overwrites: bool) -> None:
     """Try a change until it is done, in a group of its own or of another. See `Keyspace.atomically`."""
     decided: Entry | None = None
-    turn = os.urandom(8)
+    turn = _NodeTurn(keys, own.key)
     async for _ in attempts():
-        async with keys.turn(own.key):
+        async with keys.turn(own.key), turn:
             for left in reversed(range(_IN_ONE_TURN)):
                 if own.is_done:
                     break
@@ -82,10 +82,31 @@ def _register_in(read: bytes | None) -> Entry:
     return Entry.empty("register") if read is None else Entry.from_bytes(read)
 
 
+class _NodeTurn:
+    """The turn that the node gives after a failed condition. The next conditional operation ends it.
+
+    If the next attempt needs none, or fails, a read does. Other gateways would otherwise wait for `_TURN_MS`.
+    """
+
+    def __init__(self, keys: "StoredKeys", key: bytes) -> None:
+        self._keys = keys
+        self._key = key
+        self.name = os.urandom(8)
+        self.is_held = False
+
+    async def __aenter__(self) -> None:
+        self.is_held = False
+
+    async def __aexit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if self.is_held and (error is None or isinstance(error, CrdtkvError)):
+            with contextlib.suppress(CrdtkvError):
+                await self._keys.decide(self._key, Condition(GET, None, [], turn=self.name))
+
+
 class _Commit:
     """The writes of one draft. `refused_at` is the register on which a condition has failed."""
 
-    def __init__(self, keys: "StoredKeys", draft: Draft, overwrites: bool, turn: bytes, turn_ms: int) -> None:
+    def __init__(self, keys: "StoredKeys", draft: Draft, overwrites: bool, turn: _NodeTurn, turn_ms: int) -> None:
         self._turn_ms = turn_ms
         self._turn = turn
         self._keys = keys
@@ -263,12 +284,13 @@ class _Commit:
     async def _decide(self, condition: Condition) -> Decided:
         """Carry out a conditional operation if the register is as it was read. Raises `GuardFailed`."""
         expected, turn_ms = self._expected, 0 if condition.operation == GET else self._turn_ms
+        self._turn.is_held = False
         decided = await self._keys.decide(
-            self._key, condition._replace(expected=expected, turn=self._turn, turn_ms=turn_ms)
+            self._key, condition._replace(expected=expected, turn=self._turn.name, turn_ms=turn_ms)
         )
         is_same = condition.operation == GET and self._writes_of(decided.entry) == expected
         if not decided.revision and not is_same:
-            self.refused_at = decided.entry
+            self.refused_at, self._turn.is_held = decided.entry, turn_ms > 0
             raise GuardFailed("the string has changed since it was read")
         return decided
 

@@ -205,3 +205,24 @@ async def test_a_command_keeps_no_turn_at_the_node_while_it_waits_for_one_in_its
     turns, other = [], Gateway()
     await Losing(other.cluster)("APPEND k x")
     assert turns == [True, False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("lines", "rival"), [("MULTI; GET k; DEL k; EXEC", "DEL k"), ("INCR k", "SET k text")], ids=["no write", "error"]
+)
+async def test_a_command_that_does_not_use_its_turn_at_the_node_ends_it(lines, rival):
+    class Losing(Racing):
+        async def run(self, write):
+            if rivals:
+                await other(rivals.pop())
+            return await super().run(write)
+
+    world, rivals = World(), [rival]
+    loser, other = Losing(world, 1, None), Racing(world, 2, None)
+    await other("SET k 1")
+    for line in lines.split(";"):
+        await loser(line)
+    began_s = world.now_s
+    await other("APPEND k x")
+    assert not rivals
+    assert world.now_s - began_s < 0.01
