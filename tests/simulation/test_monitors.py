@@ -278,10 +278,10 @@ SHARED_ROW = rows.data_row(storage_key_of(SHARED_KEY))
 
 
 class BucketStage(Stage):
-    """Two data centers of one node each, and a bucket that a test may drop or move."""
+    """Two data centers, and a bucket that a test may drop or move."""
 
-    def __init__(self):
-        super().__init__(datacenters=2, nodes=1, users=2, is_bucket_configured=True)
+    def __init__(self, nodes=1):
+        super().__init__(datacenters=2, nodes=nodes, users=2, is_bucket_configured=True)
 
     def define(self, at, generation, role=SERVING):
         """Let a node learn of a new generation, or that its data center has given the bucket up."""
@@ -377,6 +377,23 @@ def test_a_move_may_leave_behind_only_the_upkeep_of_a_draining_data_center(role,
     stage.define("eu-1", 0, NONE)
     with violates("handover") if is_owed else nullcontext():
         stage.purge("eu-1")
+
+
+@pytest.mark.parametrize(
+    ("roles", "writer", "copies"),
+    [([DRAINING], "us-1", 1), ([DRAINING], "eu-2", 2), ([SERVING], "us-1", 2), ([DRAINING, SERVING], "us-1", 2)],
+)
+def test_only_a_foreign_write_that_was_never_served_needs_no_majority_elsewhere(roles, writer, copies):
+    stage, value = BucketStage(nodes=3), act(EMPTY, (actor_name(writer, 1), 1), "put", b"\x09")
+    stage.define("eu-1", 0, roles[0])
+    stage.store(value, SHARED_ROW)
+    for role in (*roles[1:], NONE):
+        stage.define("eu-1", 0, role)
+    for number in range(1, copies + 1):
+        with violates("handover"):
+            stage.purge("eu-1")
+        stage.store(value, SHARED_ROW, f"us-{number}")
+    stage.purge("eu-1")
 
 
 def test_an_intent_in_the_cloud_of_a_partial_entry_is_no_dot():

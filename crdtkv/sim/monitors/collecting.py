@@ -8,7 +8,8 @@
   lost its disk: then nobody knows the fence, and a stream that has survived is applied from its beginning.
 - `handover`: a former replica deletes an entry only after all current home replicas have stored it durably. A data
   center that a bucket has left purges an entry only after a majority in another one has, except for the upkeep
-  that its nodes did while it was draining, which changes no value. A drop needs neither.
+  that its nodes did while it was draining, which changes no value. A write of another data center that arrived only
+  then was never served here, and may have needed no majority there: one replica must keep it. A drop needs neither.
 
 The checks read disks and the `dropping` and `cleaning` events, and know nothing of how nodes reach their agreement.
 
@@ -17,10 +18,12 @@ adds to each read the contexts that were collected before it ended. The result m
 with the tombstone in place; the checkers make no exception.
 """
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
 from crdtkv.checking.history import Context, Dot, Operation, dots_of
+from crdtkv.crdt import intents
 from crdtkv.crdt.cutoffs import COVER
 from crdtkv.crdt.deltas import CLEAR, PRUNE, VOID
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
@@ -28,13 +31,13 @@ from crdtkv.node.handoff.hints import REFERENCE
 from crdtkv.node.kernel.events import Event
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
-from crdtkv.ring.catalog import DRAINING, definition_in
+from crdtkv.ring.catalog import DRAINING, SERVING, definition_in
 from crdtkv.ring.token import storage_key_of
 from crdtkv.ring.topology import Topology
 from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.sim.monitors.home_replicas import HomeReplicas, majority_of
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.world.generations import Key, is_purging
+from crdtkv.sim.world.generations import Key, is_purging, stored_topology, topology_in
 from crdtkv.sim.world.stored import Stored, descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
@@ -63,6 +66,8 @@ class Collecting(Monitor):
         self._forgetful: set[str] = set()
         #: The operations that nodes of a draining data center have made by themselves.
         self._late_upkeep: set[tuple[Key, Dot]] = set()
+        #: By node and key, if it was last written while draining: the version vector that it had before.
+        self._served: dict[tuple[str, Key], dict[str, int]] = {}
 
     def lost_data(self, node: NodeView, reason: str) -> None:
         """Note a node that has forgotten what was collected."""
@@ -125,17 +130,40 @@ class Collecting(Monitor):
         self._world.count("moved_entries_checked")
         if any(map(key.is_dropped_at, self._world.nodes.values())):
             return
-        if not any(self._keeps(datacenter, key, stored) for datacenter in self._world.config.datacenters):
+        owed = self._without_late_arrivals(node, key, stored)
+        if not any(
+            self._keeps(datacenter, key, owed, majority_of) and self._keeps(datacenter, key, stored, lambda _: 1)
+            for datacenter in self._world.config.datacenters
+        ):
             violated("handover", f"{node.place.node} purges {key} {stored.vector}, which no other data center holds")
 
-    def _keeps(self, datacenter: str, key: Key, stored: Stored) -> bool:
-        """Tell whether a majority of a data center has an entry durably, and is not about to purge it."""
+    def _without_late_arrivals(self, node: NodeView, key: Key, stored: Stored) -> Stored:
+        served = self._served.get((node.place.node, key), stored.vector)
+        others = [one.place for one in self._world.nodes.values() if one.place.datacenter != node.place.datacenter]
+        # An intent has no origin, but comes with a dot that has one.
+        foreign = intents.PREFIX, *(f"{name}." for place in others for name in (place.node, place.datacenter))
+        before = {
+            actor: min(last, served.get(actor, 0)) for actor, last in stored.vector.items() if actor.startswith(foreign)
+        }
+        return stored._replace(vector=stored.vector | before)
+
+    def _note_arrival(self, node: NodeView, key: Key) -> None:
+        topology, place = stored_topology(node), (node.place.node, key)
+        if topology is None or self._homes.holding(topology, key.bucket).role != DRAINING:
+            self._served.pop(place, None)
+        elif place not in self._served:
+            value = node.disk.visible(key.row)
+            self._served[place] = {} if value is None else parse(value).vector
+
+    def _keeps(self, datacenter: str, key: Key, stored: Stored, required: Callable[[int], int]) -> bool:
+        """Tell whether enough replicas of a data center have an entry durably, and are not about to purge it."""
 
         def keeps(node: NodeView) -> bool:
             held = key.durable_on(node)
-            return held is not None and descends(parse(held), stored) and not self._homes.must_purge(node, key.bucket)
+            has_all = descends(parse(held), stored) if held else not any(stored.vector.values()) and not stored.cloud
+            return has_all and not self._homes.must_purge(node, key.bucket)
 
-        return self._homes.has_quorum(datacenter, key, keeps, majority_of)
+        return self._homes.has_quorum(datacenter, key, keeps, required)
 
     def drops(self, node: NodeView, row: bytes) -> bool:
         """Tell whether a node drops a row in this step."""
@@ -143,6 +171,10 @@ class Collecting(Monitor):
 
     def committing(self, node: NodeView, batch: Batch) -> None:
         """Check the data rows of a batch."""
+        if document := batch.get(rows.TOPOLOGY):
+            for name, key in [*self._served]:  # a move that is reverted serves what has arrived
+                if name == node.place.node and self._homes.holding(topology_in(document), key.bucket).role == SERVING:
+                    del self._served[name, key]
         for row in self._dropping.get(node.place.node, ()):
             if batch.get(row) is not None:
                 self._deleted(node, Key.stored(node, row))
@@ -150,8 +182,11 @@ class Collecting(Monitor):
             if row[:1] == b"d" and value is None:
                 if row not in self._cleaned.get(node.place.node, ()):
                     self._deleted(node, Key.stored(node, row))
-            elif row[:1] == b"d" and value is not None and self._collected:
-                self._stored(node, Key.stored(node, row, batch), parse(value))
+            elif row[:1] == b"d" and value is not None:
+                key = Key.stored(node, row, batch)
+                self._note_arrival(node, key)
+                if self._collected:
+                    self._stored(node, key, parse(value))
 
     def _deleted(self, node: NodeView, key: Key) -> None:
         value = node.disk.visible(key.row)
