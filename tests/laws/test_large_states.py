@@ -91,7 +91,11 @@ def test_who_has_seen_an_earlier_state_needs_only_what_changed_since(type_tag: s
         held, recent, states = Entry.empty(type_tag), RecentDeltas(), [Entry.empty(type_tag)]
         for sent in history.deltas:
             delta = sent.for_one_at(held.context)
-            recent.note(KEY, held.context, delta)
+            # As a replica does: its own write is always a change, and one from elsewhere only if all of it is new.
+            if sent.basis == held.context or not any(dot in held.context for dot in delta.state.dots()):
+                recent.note(KEY, held.context, delta)
+            else:
+                recent.forget(KEY)
             held = held.merge(delta)
             states.append(held)
         everything = recent.all_of(KEY)
