@@ -26,6 +26,7 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.crdt.visibility import certain_end
 from crdtkv.encoding import cbor
 from crdtkv.node.replica.recent_deltas import RecentDeltas
+from crdtkv.node.replica.replica import _brings_only_new
 from tests.laws.histories import History, histories, reachable
 from tests.randomness import examples
 
@@ -92,7 +93,7 @@ def test_who_has_seen_an_earlier_state_needs_only_what_changed_since(type_tag: s
         for sent in history.deltas:
             delta = sent.for_one_at(held.context)
             # As a replica does: its own write is always a change, and one from elsewhere only if all of it is new.
-            if sent.basis == held.context or not any(dot in held.context for dot in delta.state.dots()):
+            if sent.basis == held.context or _brings_only_new(delta, held.context):
                 recent.note(KEY, held.context, delta)
             else:
                 recent.forget(KEY)
