@@ -1,6 +1,5 @@
 """The expiry of keys of any type."""
 
-import time
 from functools import partial
 
 from crdtkv.client.arguments import MAX_TTL_S
@@ -10,7 +9,7 @@ from crdtkv.resp.protocol.arguments import InCommand
 from crdtkv.resp.protocol.numbers import integer
 from crdtkv.resp.protocol.replies import Reply
 from crdtkv.resp.protocol.table import Arguments, Table, reads, writes
-from crdtkv.resp.stored.keyspace import COLLECTIONS, IS_THERE, Guard, Keyspace
+from crdtkv.resp.stored.keyspace import COLLECTIONS, IS_THERE, Guard, Keyspace, Seen
 from crdtkv.resp.stored.values import quoted
 
 #: By the option of `SET` that names it: the units in a second, and whether it is a Unix time.
@@ -45,18 +44,16 @@ class Expiry:
         if flags >= {b"GT", b"LT"}:
             raise InvalidRequest("GT and LT options at the same time are not compatible")
         number = integer(arguments[1])
-        _ttl_s(unit, number)
+        await _ttl_s(self._keyspace, key, unit, number)
         types = await self._keyspace.types_of(key)
         if not types:
             return 0
         guard: Guard = IS_THERE
         if flags:
-            (now_ms, end_ms, _), guard = await self._keyspace.expiry(types[0], key)
-            # Below cluster version 3 the answer has no time.
-            left_s = None if end_ms is None else (end_ms - (now_ms or time.time() * 1000)) / 1000
-            if not _allows(flags, None if left_s is None else _in_units(unit, left_s), number, UNITS[unit][1]):
+            end, guard = await self._end(unit, types[0], key)
+            if not _allows(flags, end, number, UNITS[unit][1]):
                 return 0
-        exists = await expire(self._keyspace, key, types, _ttl_s(unit, number), guard)
+        exists = await expire(self._keyspace, key, types, await _ttl_s(self._keyspace, key, unit, number), guard)
         if await self._keyspace.has_become_string(key, types):
             await self._expire(unit, arguments)
         return int(exists)
@@ -72,13 +69,24 @@ class Expiry:
     async def _ttl(self, unit: bytes, arguments: Arguments) -> Reply:
         keyspace, key = self._keyspace, arguments[0]
         type_tag = await keyspace.type_of(key)
-        left_s = None if type_tag is None else await keyspace.ttl_s(type_tag, key)
-        if left_s is not None:
-            return round(_in_units(unit, left_s))
+        end: float | None = None if type_tag is None else (await self._end(unit, type_tag, key)).found
+        if end is not None:
+            return round(end)
         # A value that has just expired, or has been replaced by one of another type, has no time to live either.
         if type_tag is not None and not await keyspace.lasts(type_tag, key):
             raise GuardFailed("the value has ended since it was read")
         return -2 if type_tag is None else -1
+
+    async def _end(self, unit: bytes, type_tag: str, key: bytes) -> Seen:
+        """Read when a value expires, in a unit; None if it never does or does not exist."""
+        (now_ms, end_ms, _), guard = await self._keyspace.expiry(type_tag, key)
+        if end_ms is None:
+            return Seen(None, guard)
+        per_second, is_absolute = UNITS[unit]
+        if not is_absolute:
+            # Below cluster version 3 the answer has no time.
+            end_ms = max(0, end_ms - (now_ms or self._keyspace.now_ms))
+        return Seen(end_ms * per_second / 1000, guard)
 
 
 async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float, guard: Guard = None) -> bool:
@@ -108,26 +116,23 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
     return had_one
 
 
-def positive_ttl_s(unit: bytes, argument: bytes) -> float:
+async def positive_ttl_s(keyspace: Keyspace, key: bytes, unit: bytes, argument: bytes) -> float:
     """Return the seconds from now that an option of `SET` names; they are negative for a time in the past."""
     if integer(argument) <= 0:
         raise InCommand("invalid expire time in")
-    return _ttl_s(unit, integer(argument))
+    return await _ttl_s(keyspace, key, unit, integer(argument))
 
 
-def _ttl_s(unit: bytes, number: int) -> float:
+async def _ttl_s(keyspace: Keyspace, key: bytes, unit: bytes, number: int) -> float:
     per_second, is_absolute = UNITS[unit]
-    ttl_s = number / per_second - (time.time() if is_absolute else 0)
-    if not -(2**63) <= number * 1000 // per_second + (0 if is_absolute else time.time() * 1000) < 2**63:
+    if is_absolute:
+        await keyspace.check_clock(key)
+    ttl_s = number / per_second - (keyspace.now_ms / 1000 if is_absolute else 0)
+    if not -(2**63) <= number * 1000 // per_second + (0 if is_absolute else keyspace.now_ms) < 2**63:
         raise InCommand("invalid expire time in")
     if ttl_s > MAX_TTL_S:
         raise InvalidRequest("invalid expire time: it must be within 100 years")
     return ttl_s
-
-
-def _in_units(unit: bytes, left_s: float) -> float:
-    per_second, is_absolute = UNITS[unit]
-    return (left_s + (time.time() if is_absolute else 0)) * per_second
 
 
 def _allows(flags: set[bytes], before: float | None, after: int, is_absolute: bool) -> bool:

@@ -182,7 +182,9 @@ class Hashes:
 
     async def _count(self, key: bytes, name: bytes, function: Callable[[bytes], bytes]) -> bytes:
         """Increment a field to a function of it, as a register."""
-        return await self._keyspace.in_turn(key, "hincrby", lambda on: Hashes(on)._count_now(key, name, function))
+        return await self._keyspace.in_turn(
+            "map", key, "hincrby", lambda on: Hashes(on)._count_now(key, name, function)
+        )
 
     async def _count_now(self, key: bytes, name: bytes, function: Callable[[bytes], bytes]) -> bytes:
         keyspace = self._keyspace

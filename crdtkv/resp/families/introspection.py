@@ -107,7 +107,8 @@ class Introspection:
         return len(keys)
 
     async def _time(self, _: Arguments) -> Reply:
-        return [b"%d" % part for part in divmod(time.time_ns() // 1000, 1_000_000)]
+        await self._keys.check_clock(b"")
+        return [b"%d" % part for part in divmod(self._keys.clock.now_us, 1_000_000)]
 
 
 async def describe_commands(table: Table, arguments: Arguments) -> Reply:

@@ -26,7 +26,7 @@ def commands_on(keyspace: Keyspace) -> Table:
     table: Table = {}
     for group in (Keys, Strings, Sets, Hashes, SortedSets, Ranges, Sketches, Expiry, Copies, Combinations):
         for name, command in group(keyspace).table.items():
-            table[name] = _in_turn(keyspace, name, command) if command.takes_turns else command
+            table[name] = _in_turn(keyspace, name, command) if command.takes_turns_on else command
     return table
 
 
@@ -47,7 +47,10 @@ def atomic_commands_on(draft: Draft) -> Table:
 def _in_turn(keyspace: Keyspace, name: str, command: Command) -> Command:
     async def run(arguments: Arguments) -> Reply:
         return await keyspace.in_turn(
-            arguments[0], name, lambda on: (command if on is keyspace else commands_on(on)[name]).run(arguments)
+            command.takes_turns_on,
+            arguments[0],
+            name,
+            lambda on: (command if on is keyspace else commands_on(on)[name]).run(arguments),
         )
 
     return command._replace(run=run)

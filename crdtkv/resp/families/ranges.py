@@ -53,9 +53,9 @@ class Ranges:
             "zlexcount": reads(4, self._zlexcount),
             "zremrangebyrank": writes(4, partial(self._zremrange, _BYRANK)),
             "zremrangebyscore": writes(4, partial(self._zremrange, BYSCORE)),
-            "zremrangebylex": rewrites(4, self._zremrangebylex),
-            "zpopmin": rewrites(-2, partial(self._zpop, BY_TEXT)),
-            "zpopmax": rewrites(-2, partial(self._zpop, BY_TEXT_REVERSED)),
+            "zremrangebylex": rewrites("board", 4, self._zremrangebylex),
+            "zpopmin": rewrites("board", -2, partial(self._zpop, BY_TEXT)),
+            "zpopmax": rewrites("board", -2, partial(self._zpop, BY_TEXT_REVERSED)),
             "zrandmember": reads(-2, self._zrandmember),
             "zscan": reads(-3, self._zscan),
         }

@@ -20,7 +20,7 @@ class Sets:
         self.table: Table = {
             "sadd": writes(-3, self._sadd),
             "srem": writes(-3, self._srem),
-            "spop": rewrites(-2, self._spop),
+            "spop": rewrites("set", -2, self._spop),
             "smove": writes(4, self._smove, TWO_KEYS),
             "smembers": reads(2, self._smembers),
             "sismember": reads(3, self._sismember),

@@ -21,6 +21,10 @@ from crdtkv.resp.stored.keyspace import IS_THERE, TYPES, Incomplete, Keyspace, s
 from crdtkv.resp.stored.values import stored
 
 
+class _NoString(CrdtkvError):
+    """The key is not a string; nothing was written."""
+
+
 class Strings:
     """The commands for strings."""
 
@@ -68,7 +72,7 @@ class Strings:
     async def _set(self, arguments: Arguments) -> Reply:
         key, encoded = arguments[0], stored(arguments[1])
         flags, duration = _options(arguments[2:], (b"NX", b"XX", b"GET", b"KEEPTTL"))
-        ttl_s = None if duration is None else positive_ttl_s(*duration)
+        ttl_s = None if duration is None else await positive_ttl_s(self._keyspace, key, *duration)
         has_ended = ttl_s is not None and ttl_s <= 0
         if not flags and not has_ended:
             await self._keyspace.put(key, encoded, ttl_s)
@@ -142,7 +146,8 @@ class Strings:
         value = string_in(found)
         if value is None:
             return None
-        first, ttl_s = next(iter(found)), None if duration is None else positive_ttl_s(*duration)
+        first = next(iter(found))
+        ttl_s = None if duration is None else await positive_ttl_s(self._keyspace, key, *duration)
         if ttl_s is not None and ttl_s <= 0:
             return await self._getdel(arguments)
         # An increment of a counter has the same effect before and after a change of its expiry. A guard does not
@@ -183,10 +188,20 @@ class Strings:
         key, amount = arguments[0], sign * integer(arguments[1]) if arguments[1:] else sign
         if amount == 2**63:
             raise InvalidRequest("decrement would overflow")
+        try:
+            return await self._add(key, amount, may_create=False)
+        except _NoString:
+            # It ended while the command waited. Later ones make a counter, and a new string would repeat their replies.
+            return await self._add(key, amount, may_create=True)
+
+    async def _add(self, key: bytes, amount: int, may_create: bool) -> int:
+        """Increment the counter of a key or its string. Raises `_NoString`, unless it `may_create` one."""
+
+        def added(old: bytes | None) -> bytes:
+            return b"%d" % sum_of(0 if old is None else integer(old), amount)
+
         total = await self._keyspace.increment(key, amount)
-        if total is not None:
-            return total
-        return int(await self._count(key, lambda old: b"%d" % sum_of(0 if old is None else integer(old), amount)))
+        return int(await self._count(key, added, may_create)) if total is None else total
 
     async def _incrbyfloat(self, arguments: Arguments) -> Reply:
         return await self._count(arguments[0], lambda old: fractional_sum(old, fraction(arguments[1])))
@@ -201,10 +216,12 @@ class Strings:
 
         return await self._keyspace.atomically(key, change, kind="rewrite")
 
-    async def _count(self, key: bytes, function: Callable[[bytes | None], bytes]) -> bytes:
+    async def _count(self, key: bytes, function: Callable[[bytes | None], bytes], may_create: bool = True) -> bytes:
         """Increment a string to a function of it; return the new string."""
 
         async def change(draft: Draft) -> bytes:
+            if not may_create and "register" not in draft.types:
+                raise _NoString
             new = function(await _string_of(draft))
             draft.count_to(new)
             return new

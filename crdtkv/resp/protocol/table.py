@@ -31,8 +31,8 @@ class Command(NamedTuple):
     arity: int
     keys: Positions = NO_KEYS
     flag: str = ""
-    #: Whether calls with the same first key wait for each other (`Keyspace.turn`).
-    takes_turns: bool = False
+    #: The type of its key, if calls with the same key wait for each other (`Keyspace.in_turn`).
+    takes_turns_on: str = ""
 
     def takes(self, count: int) -> bool:
         """Return whether the command takes so many arguments, not counting its name."""
@@ -58,6 +58,6 @@ def writes(arity: int, run: Handler, keys: Positions = ONE_KEY) -> Command:
     return Command(run, arity, keys, "write")
 
 
-def rewrites(arity: int, run: Handler) -> Command:
+def rewrites(type_tag: str, arity: int, run: Handler) -> Command:
     """Return a command of one key whose every call changes what the next one reads."""
-    return Command(run, arity, ONE_KEY, "write", takes_turns=True)
+    return Command(run, arity, ONE_KEY, "write", takes_turns_on=type_tag)

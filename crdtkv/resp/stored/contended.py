@@ -17,9 +17,13 @@ from crdtkv.resp.stored.keyspace import Keyspace, T, WrongType
 PATIENCE_S: Final = 0.25
 #: After so many runs in groups, it waits for one after all.
 RUNS_MAX: Final = 4
+#: With more members or fields, a draft costs more than the writes that a group saves.
+SIZE_MAX: Final = 5000
 
 
-async def in_turn(keys: Keyspace, key: bytes, kind: str, command: Callable[[Keyspace], Awaitable[T]]) -> T:
+async def in_turn(
+    keys: Keyspace, type_tag: str, key: bytes, kind: str, command: Callable[[Keyspace], Awaitable[T]]
+) -> T:
     """See `Keyspace.in_turn`."""
     patience, runs = asyncio.timeout(PATIENCE_S if keys.features.sequences else None), count(1)
 
@@ -37,7 +41,8 @@ async def in_turn(keys: Keyspace, key: bytes, kind: str, command: Callable[[Keys
         if not patience.expired():
             raise
     try:
-        return await keys.atomically(key, change, kind=kind)
+        if await keys.ask(type_tag, key, "size") <= SIZE_MAX:
+            return await keys.atomically(key, change, kind=kind)
     except (InvalidRequest, ValueTooLarge, WrongType) as error:  # a draft shows no collection beneath a string
         if error.maybe_applied:
             raise

@@ -85,6 +85,10 @@ class Keyspace(ABC):
         """The Unix time of the cluster, as far as the gateway knows it."""
 
     @abstractmethod
+    async def check_clock(self, key: bytes) -> None:
+        """Bring `now_ms` up to date, from the replicas of the command's key, which is empty if it has none."""
+
+    @abstractmethod
     async def states(self, key: bytes, types: Sequence[str]) -> dict[str, Any]:
         """Return the values that a key has among some types, by type, in the order of `TYPES`. It reads them whole."""
 
@@ -140,7 +144,7 @@ class Keyspace(ABC):
         """Hold back the other writes of this gateway to some keys, which would fail the guards of the caller."""
         return contextlib.nullcontext()
 
-    async def in_turn(self, key: bytes, kind: str, command: Callable[["Keyspace"], Awaitable[T]]) -> T:
+    async def in_turn(self, type_tag: str, key: bytes, kind: str, command: Callable[["Keyspace"], Awaitable[T]]) -> T:
         """Run a command on a collection, whose guard would fail beside another command of its `kind`."""
         return await command(self)
 
@@ -209,14 +213,8 @@ class Keyspace(ABC):
         found = await self.ask(type_tag, key, "expiry")
         return Seen(found, guard_of(EXPIRY, None, found[1:]))
 
-    async def ttl_s(self, type_tag: str, key: bytes) -> float | None:
-        """Return the seconds until a value expires, None if it never does or does not exist."""
-        now_ms, end_ms, _ = (await self.expiry(type_tag, key)).found
-        # Below cluster version 3 the answer has no time.
-        return None if end_ms is None else max(0, end_ms - (now_ms or self.now_ms)) / 1000
-
     async def lasts(self, type_tag: str, key: bytes) -> bool:
-        """Return whether a value for which `ttl_s` has found no expiry exists without one."""
+        """Return whether a value for which `expiry` has found no end exists without one."""
         return await self.type_of(key) == type_tag
 
     async def delete(self, key: bytes, types: Iterable[str]) -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
@@ -29,6 +28,7 @@ from crdtkv.features import Features
 from crdtkv.quorum.level import LOCAL_QUORUM, ONE, ConsistencyLevel
 from crdtkv.resp.protocol.numbers import sum_of
 from crdtkv.resp.stored.atomic import APART_MS, atomically
+from crdtkv.resp.stored.cluster_clock import ClusterClock
 from crdtkv.resp.stored.contended import in_turn
 from crdtkv.resp.stored.draft import Draft, Snapshot
 from crdtkv.resp.stored.groups import Groups, Member
@@ -57,8 +57,6 @@ from crdtkv.wire.conditional_messages import GET
 
 #: The most items in the steps of one sequence; a frame has room for 131,072.
 SEQUENCE_ITEMS_MAX: Final = 100_000
-#: How long the gateway relies on one comparison of its clock with that of a node.
-CLOCK_S: Final = 1.0
 _IS_PLAIN: Final = guard_of(PLAIN, None, True)
 _ENDINGS: Final = ("delete", SET_EXPIRY)
 
@@ -72,8 +70,7 @@ class StoredKeys(Keyspace):
         self._executor = self.scope.executor
         self._turns = Turns()
         self.groups = Groups()
-        self._ahead_ms = 0
-        self._compared_s = -CLOCK_S
+        self.clock = ClusterClock()
         self._told: TopologyReply | None = None
         self._decider: str | None = None
 
@@ -98,7 +95,7 @@ class StoredKeys(Keyspace):
     @property
     def now_ms(self) -> int:
         """The time of the node that has last told it."""
-        return int(time.time() * 1000) + self._ahead_ms
+        return self.clock.now_us // 1000
 
     @property
     def entry_bytes(self) -> int:
@@ -135,10 +132,14 @@ class StoredKeys(Keyspace):
         if not has_all_types and not found:
             more, found = await self._read(key, others(*STRINGS))
             entries |= more
-        if time.monotonic() - self._compared_s >= CLOCK_S:
-            await self.ask(next(iter(found), "register"), key, "expiry")
-            self._compared_s = time.monotonic()
+        await self.check_clock(key)
         return self.no_snapshot()._replace(key=key, entries=entries, siblings=siblings, register=register)
+
+    async def check_clock(self, key: bytes) -> None:
+        """See `Keyspace`. A user who may only write cannot ask, and a command without a key works in an outage."""
+        if self.clock.is_stale:
+            with contextlib.suppress(Forbidden if key else CrdtkvError):
+                await self.ask("register", key or b"any", "expiry")
 
     def no_snapshot(self) -> Snapshot:
         """Return the snapshot of a draft without a key."""
@@ -179,8 +180,8 @@ class StoredKeys(Keyspace):
         """See `Keyspace`."""
         level = self.level(type_tag) if kind == "expiry" else None
         found = await self.scope.ref(type_tag, key).query(kind, arguments, level, None)
-        if kind == "expiry" and found[0]:
-            self._ahead_ms = found[0] - int(time.time() * 1000)
+        if kind == "expiry":
+            self.clock.set(found[0])
         return found
 
     async def write(
@@ -335,9 +336,9 @@ class StoredKeys(Keyspace):
         """See `Keyspace`."""
         return self._turns.of(*_keys)
 
-    async def in_turn(self, key: bytes, kind: str, command: Callable[[Keyspace], Awaitable[T]]) -> T:
+    async def in_turn(self, type_tag: str, key: bytes, kind: str, command: Callable[[Keyspace], Awaitable[T]]) -> T:
         """See `Keyspace`."""
-        return await in_turn(self, key, kind, command)
+        return await in_turn(self, type_tag, key, kind, command)
 
     async def _read(self, key: bytes, types: Sequence[str]) -> tuple[dict[str, bytes], dict[str, Any]]:
         """Return the entries of a key, and their states that have a value.

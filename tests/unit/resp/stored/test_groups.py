@@ -185,6 +185,33 @@ async def test_a_pop_whose_groups_keep_losing_runs_alone(redis, monkeypatch):
     assert len(added) > contended.RUNS_MAX
 
 
+@pytest.mark.parametrize(
+    ("add", "command"), [("ZADD k 1 a 2 b", "ZPOPMIN k"), ("SADD k a b", "SPOP k"), ("HSET k a 1 b 2", "HINCRBY k a 1")]
+)
+async def test_commands_on_a_large_collection_make_no_draft(redis, monkeypatch, add, command):
+    monkeypatch.setattr(contended, "SIZE_MAX", 1)
+    await redis(add)
+    async with redis.keys.turn(b"k"):
+        waiting = redis.started(command)
+        for _ in range(200):
+            await asyncio.sleep(0)
+        assert not redis.keys.groups._waiting
+    assert (await waiting)[0] in ("a", "b", ":2")
+
+
+@pytest.mark.parametrize("later", [0, 1])
+async def test_increments_whose_string_ends_while_they_wait_share_the_counter_of_later_ones(redis, later):
+    await redis("SET k 100")
+    other = Gateway(redis.cluster)
+    async with redis.keys.turn(b"k"):
+        waiting = [await redis.in_line("INCR k") for _ in range(3)]
+        await other("DEL k")
+        answers = [await other("INCR k") for _ in range(later)]
+    answers += await asyncio.gather(*waiting)
+    assert sorted(answers) == [[f":{total}"] for total in range(1, 4 + later)]
+    assert (await redis.kv.get("k"), await redis.kv.counter("k").value()) == (None, 3 + later)
+
+
 async def test_the_scripts_of_a_group_see_distinct_times(redis):
     log = "return redis.call('sadd', KEYS[1], table.concat(redis.call('time'), '.'))"
     assert await redis.together(3 * [("EVAL", log, 1, "k")]) == 3 * [[":1"]]
