@@ -136,10 +136,12 @@ class StoredKeys(Keyspace):
         return self.no_snapshot()._replace(key=key, entries=entries, siblings=siblings, register=register)
 
     async def check_clock(self, key: bytes) -> None:
-        """See `Keyspace`. A user who may only write cannot ask, and a command without a key works in an outage."""
-        if self.clock.is_stale:
-            with contextlib.suppress(Forbidden if key else CrdtkvError):
-                await self.ask("register", key or b"any", "expiry")
+        """See `Keyspace`. A user who may only write cannot ask."""
+        if not key:
+            await self.clock.try_reading(lambda: self.ask("register", b"any", "expiry"))
+        elif self.clock.is_stale:
+            with contextlib.suppress(Forbidden):
+                await self.ask("register", key, "expiry")
 
     def no_snapshot(self) -> Snapshot:
         """Return the snapshot of a draft without a key."""

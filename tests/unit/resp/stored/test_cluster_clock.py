@@ -1,5 +1,6 @@
 """Unix times in commands are those of the nodes, whatever the gateway's clock says."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -49,6 +50,20 @@ async def test_the_time_ignores_a_jump_of_the_gateways_clock(redis, command, jum
     before = await redis(command)
     redis.wall_s += jump_s
     assert (int(before[0]), await redis(command)) == (redis.now_s, before)
+
+
+async def test_commands_without_a_key_do_not_wait_for_silent_nodes(redis):
+    asked = []
+
+    async def hang(*_):
+        asked.append(cluster_clock.time.monotonic())
+        await asyncio.Future()
+
+    redis.query = hang
+    for now_s in (0, 1, cluster_clock.PAUSE_S):
+        cluster_clock.time.monotonic = lambda now_s=now_s: now_s
+        assert (int((await redis("TIME"))[0]), await redis("EVAL return(1) 0")) == (redis.wall_s, [":1"])
+    assert asked == [0, cluster_clock.PAUSE_S]
 
 
 async def test_the_time_is_read_again_after_a_suspension(redis):
