@@ -15,14 +15,12 @@ would drop either or both, so entries that have such an actor in common are neve
 share an actor too, and are merged only on request.
 """
 
-import time
 from bisect import bisect_right
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from crdtkv.backup.refusing import level_for
 from crdtkv.causality.context import CausalContext
-from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.internal import executor_of
@@ -32,6 +30,7 @@ from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
 from crdtkv.ids import Actor, is_shared, node_of
 from crdtkv.node.conditional.acceptor import actor_of
 from crdtkv.ring.token import TOKEN_BYTES, bucket_in, partition_in, storage_key_of
+from crdtkv.transfer import cluster_time
 
 #: In these types, equal entries may hide a loss: the same increment in each of two copies should count twice.
 _ADDING = ("counter", "board", "map")
@@ -138,7 +137,7 @@ async def set_aside_in(
                 continue
             present = Entry.from_bytes(encoded)
             if since.may_have_forked and may_share_dots(present.context, entry.context):
-                (doubted if present == entry.at(from_wall_ms(int(time.time() * 1000))) else kept).add(identity)
+                (doubted if present == cluster_time.visible(entry) else kept).add(identity)
             elif not merges_all and (
                 is_replaced(present, entry, is_anew, since.has_intents)
                 or (since.is_sole and differ_in_rank(present.context, entry.context))

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from crdtkv.admin.findings import Statuses, answering
-from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import parse_identity
+from crdtkv.transfer import cluster_time
 
 
 class Outdated(NamedTuple):
@@ -39,9 +39,9 @@ def outdated_in(statuses: Statuses, buckets: Iterable[str], made_at_s: float) ->
 
 def with_live_keys(outdated: Mapping[str, Outdated], entries: Iterable[tuple[bytes, Entry]]) -> dict[str, Outdated]:
     """Return the outdated buckets of which a backup has anything to bring back."""
-    harmless, now = set(outdated), from_wall_ms(int(time.time() * 1000))
+    harmless = set(outdated)
     remaining = iter(entries)
     while harmless and (found := next(remaining, None)):
-        if not found[1].at(now).is_tombstone:
+        if not cluster_time.visible(found[1]).is_tombstone:
             harmless.discard(parse_identity(found[0]).bucket)
     return {name: one for name, one in outdated.items() if name not in harmless}

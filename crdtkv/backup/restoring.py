@@ -24,7 +24,6 @@ from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restored_rights import granted_in, granting
-from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.client.for_each import for_each
@@ -37,6 +36,7 @@ from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest, ProtocolError
 from crdtkv.ids import Actor, Key, actor_name, incarnation_of, parse_identity
 from crdtkv.ring.shards import Placement, Shards
 from crdtkv.ring.token import partition_at
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.tally import Tally
 
 #: The most pages in flight, and the most keys of each that are in flight alone.
@@ -134,7 +134,7 @@ class Restore:
 
     def _wanted(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Entry]]:
         for found in entries:
-            if found[1].expires_at is not None and _visible(found[1]).is_tombstone:
+            if found[1].expires_at is not None and cluster_time.visible(found[1]).is_tombstone:
                 self._tally.count("expired")
             elif found[0].startswith(self._emptied):
                 self._tally.count(SUPERSEDED)
@@ -209,7 +209,9 @@ class Restore:
         clients = self._holders(identity)
         if isinstance(entry.state, BoundedCounter):
             return await self._restore_bounded(identity, entry, entry.state.value)
-        outcomes = await asyncio.gather(*(_outcome_in(client, identity, _visible(entry)) for client in clients))
+        outcomes = await asyncio.gather(
+            *(_outcome_in(client, identity, cluster_time.visible(entry)) for client in clients)
+        )
         await asyncio.gather(*(client.restore(identity, entry.to_bytes(), timeout=RESTORE_S) for client in clients))
         return _overall(outcomes)
 
@@ -270,10 +272,6 @@ def _heir_in(client: Client, identity: bytes) -> Actor:
     nodes = [node for name in homes if (node := view.ring.topology.node(name)) and node.incarnation]
     heir = min(nodes, key=lambda node: node.name not in view.linked)
     return actor_name(heir.name, int(heir.incarnation, 16))
-
-
-def _visible(entry: Entry) -> Entry:
-    return entry.at(from_wall_ms(int(time.time() * 1000)))
 
 
 def _overall(outcomes: Collection[str]) -> str:

@@ -18,12 +18,10 @@ A dry run makes the same decisions, and writes nothing.
 
 import contextlib
 import sqlite3
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 
-from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
 from crdtkv.client.for_each import for_each
@@ -33,6 +31,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.ids import Key, identity_of, parse_identity
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.importing import WORKERS, Retries
 from crdtkv.transfer.lifetimes import Expiry, earliest, is_same
 from crdtkv.transfer.record_writer import write_record
@@ -79,7 +78,7 @@ class Undelete:
 
             def noted() -> Iterator[tuple[bytes, Entry]]:
                 for identity, entry in entries:
-                    if not entry.at(from_wall_ms(int(time.time() * 1000))).is_tombstone:
+                    if not cluster_time.visible(entry).is_tombstone:
                         index.execute("INSERT INTO shown VALUES (?)", (identity,))
                     yield identity, entry
 
@@ -115,7 +114,7 @@ class Undelete:
         return "removed"
 
     async def _undelete(self, key: Key, stored: Entry) -> str:
-        saved = stored.at(from_wall_ms(int(time.time() * 1000)))
+        saved = cluster_time.visible(stored)
         if saved.is_tombstone:
             return "expired"
         bucket, name = self._client.bucket(key.bucket), shown_key(key.key)

@@ -7,11 +7,11 @@ and values are in base64, so no string has a brace, and patterns can find the ob
 import base64
 import json
 import re
-import time
 from collections.abc import Callable, Iterator
 
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import printable
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.records import Line, name_form, value_form
 from crdtkv.transfer.text_input import TextInput
 
@@ -68,7 +68,7 @@ def _line(key: bytes, value: bytes, is_leased: bool, lease_ttl_s: float | None) 
     place = f"key {printable(key)}"
     if is_leased and lease_ttl_s is None:
         return Line(InvalidRequest(_LEASED), place)
-    expiry = {"expires_at_s": time.time() + lease_ttl_s if lease_ttl_s else None} if is_leased else {}
+    expiry = {"expires_at_s": cluster_time.now_s() + lease_ttl_s if lease_ttl_s else None} if is_leased else {}
     try:
         return Line({**name_form(key), **value_form(value), **expiry}, place)
     except CrdtkvError as error:

@@ -6,7 +6,6 @@ memory, so that a record that is invalid or too large is refused before its firs
 If an outage or the user interrupts that, the next import writes the rest.
 """
 
-import time
 from collections import Counter
 from typing import Any, NamedTuple
 
@@ -27,6 +26,7 @@ from crdtkv.crdt.sequences import STEPS_MAX
 from crdtkv.errors import GuardFailed, InvalidRequest, ValueTooLarge
 from crdtkv.ids import actor_name
 from crdtkv.node.replica.entry_limits import CONTEXT_BYTES, REMOVALS
+from crdtkv.transfer import cluster_time
 
 #: When written values expire: a Unix time in seconds, `FOREVER`, or None for the default of the bucket.
 Life = float | None
@@ -169,7 +169,7 @@ class Commit:
         deltas = [self._read_entry()]
         before = Entry(deltas[0].state, deltas[0].context)
         actor = actor_name(max(self._view.links, key=len, default=""), 1)
-        now, counter = from_wall_ms(int(time.time() * 1000)), 0
+        now, counter = from_wall_ms(int(cluster_time.now_s() * 1000)), 0
         for write in self._writes:
             if write.operation != SET_EXPIRY and (is_joined or write.operation not in REMOVALS):
                 operation, *arguments = write.step
@@ -202,4 +202,4 @@ def _merged(entries: list[Entry]) -> Entry:
 
 
 def _ttl_s(life: Life) -> float | None:
-    return max(0.001, life - time.time()) if life else life
+    return max(0.001, life - cluster_time.now_s()) if life else life

@@ -11,7 +11,6 @@ key in a temporary database, so that memory does not grow with the file.
 import io
 import sqlite3
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from hashlib import blake2b
@@ -20,6 +19,7 @@ from typing import Any, NamedTuple
 
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import key_bytes, printable
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.etcd_input import etcd_lines, is_etcd
 from crdtkv.transfer.json_input import json_lines
 from crdtkv.transfer.lifetimes import is_past
@@ -59,7 +59,6 @@ class RecordFile:
         self._spool = spool
         self._form = form
         self._start = stream.tell() if spool is None else 0
-        self._now_s = time.time()
         self._index = sqlite3.connect("")
         self._has_repeats = False
         #: The number of records, after `survey`.
@@ -79,27 +78,30 @@ class RecordFile:
         """
         stream: Any = self._stream if self._spool is None else io.BufferedReader(_Copying(self._stream, self._spool))
 
-        def keys() -> Iterator[tuple[bytes, int]]:
+        def keys() -> Iterator[tuple[bytes, int, float | None]]:
             for line in self._read(stream, self.notes.append):
                 self.count += 1
                 progress(self.count)
-                if (key := self._key_of(line)) is not None:
-                    yield key, self.count
+                if (key := self._key_of(line, 0)) is not None:
+                    assert isinstance(line.record, dict)
+                    yield key, self.count, expiry_in(line.record)
 
         with self._naming_source():
-            self._index.execute("CREATE TABLE last (key BLOB PRIMARY KEY, number INTEGER) WITHOUT ROWID")
-            written = self._index.executemany("REPLACE INTO last VALUES (?, ?)", keys()).rowcount
-            self._has_repeats = written > self._index.execute("SELECT count(*) FROM last").fetchone()[0]
+            self._index.execute("CREATE TABLE records (key, number, expiry, PRIMARY KEY (key, number)) WITHOUT ROWID")
+            written = self._index.executemany("INSERT INTO records VALUES (?, ?, ?)", keys()).rowcount
+            self._has_repeats = written > self._index.execute("SELECT count(DISTINCT key) FROM records").fetchone()[0]
 
     def lines(self) -> Iterator[Line]:
         """Yield every record; call `survey` before."""
         earlier: dict[bytes, Record] = {}  # maps that occur again
-        number = 0
+        number, now_s = 0, cluster_time.now_s()  # the survey did not know that time yet
         with self._naming_source():
+            if self._has_repeats:
+                self._index.execute("DELETE FROM records WHERE expiry <= ?", (now_s,))
             stream: Any = self._spool or self._stream
             stream.seek(self._start)
             for number, line in enumerate(self._read(stream, lambda _: None), 1):
-                key = self._key_of(line) if self._has_repeats else None
+                key = self._key_of(line, now_s) if self._has_repeats else None
                 yield line if key is None else self._counted(line, key, self._last_of(key) <= number, earlier)
             if number != self.count:
                 raise ConfigError(f"changed during the import, from {self.count:,} to {number:,} records")
@@ -130,17 +132,17 @@ class RecordFile:
         return Line(record if is_last else None, line.place)
 
     def _last_of(self, key: bytes) -> int:
-        found = self._index.execute("SELECT number FROM last WHERE key = ?", (key,)).fetchone()
-        return found[0] if found else 0
+        found = self._index.execute("SELECT max(number) FROM records WHERE key = ?", (key,)).fetchone()
+        return found[0] or 0
 
-    def _key_of(self, line: Line) -> bytes | None:
+    def _key_of(self, line: Line, now_s: float) -> bytes | None:
         """Return a hash of the key if only its last record counts; None for a growing, expired or invalid record."""
         record = line.record
         if not isinstance(record, dict):
             return None
         try:
             check_record(record)
-            if type_in(record) in GROWING or is_past(expiry_in(record), self._now_s):
+            if type_in(record) in GROWING or is_past(expiry_in(record), now_s):
                 return None
             identity = type_in(record).encode() + b"\0" + key_bytes(name_in(record))
         except CrdtkvError:

@@ -6,7 +6,6 @@ kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current va
 
 import math
 import operator
-import time
 from collections.abc import Callable
 from typing import Any, Literal
 
@@ -25,6 +24,7 @@ from crdtkv.crdt.hll import REGISTERS, registers_of
 from crdtkv.crdt.map import Field
 from crdtkv.crdt.number import MAX_WHOLE, rank
 from crdtkv.ids import key_bytes
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.lifetimes import Expiry, earliest, expiry_of, is_past, is_same, part_expiries
 from crdtkv.transfer.record_commit import FOREVER, Commit, FieldPath, Life, Write
 from crdtkv.transfer.records import (
@@ -70,7 +70,7 @@ async def write_record(
     check_record(record)
     cutoff = expiry_in(record, CUTOFF)
     expiry = earliest(expiry_in(record), cutoff)
-    if is_past(expiry, time.time()):
+    if is_past(expiry, cluster_time.now_s()):
         return "expired"
     handle = bucket.of_type(type_in(record), name_in(record))
     if type_in(record) in REPLACED_WHOLE or not has_key_expiry(handle):
@@ -182,7 +182,7 @@ class _Plan:
 
     def _parts(self, state: Any, record: Record, expiry: Expiry) -> tuple[dict[bytes, Expiry], set[bytes], list[bytes]]:
         """Return the record's unexpired parts, those that are stored with the right expiry, and the surplus ones."""
-        now_s, present = time.time(), part_expiries(state, self._present.expiries)
+        now_s, present = cluster_time.now_s(), part_expiries(state, self._present.expiries)
         parts = {part: self._within(own, expiry) for part, own in parts_in(record, None).items()}
         wanted = {part: own for part, own in parts.items() if not is_past(own, now_s)}
         stored = {part for part, own in wanted.items() if part in present and self._matches(present[part], own)}
@@ -275,7 +275,7 @@ class _Plan:
         present = dict(state.shown()) if state is not None else {}
         for inner in fields_in(record):
             own = self._within(expiry_in(inner), expiry)
-            if not is_past(own, time.time()):
+            if not is_past(own, cluster_time.now_s()):
                 field = Field(type_in(inner), key_bytes(name_in(inner, "field")))
                 self._any((*path, *field), present.pop(field, None), inner, own)
         for field in present:

@@ -20,7 +20,6 @@ bytes, dates and the like. A record is made from the stored state, not from Pyth
 would be one member.
 """
 
-import time
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
@@ -42,6 +41,7 @@ from crdtkv.crdt.sets import AddWinsSet
 from crdtkv.encoding import cbor, strict_json
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
 from crdtkv.ids import key_bytes
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.lifetimes import Expiry, earliest, expiry_of, part_expiries
 
 Record = dict[str, Any]
@@ -145,7 +145,7 @@ def type_in(record: Record) -> str:
 def expiry_in(record: Record, name: str = _EXPIRY) -> float | None:
     """Return when all of a record expires, or its `CUTOFF`; Unix seconds, None for never."""
     expiry = record.get(name)
-    if expiry is not None and not (is_number(expiry) and expiry <= time.time() + MAX_TTL_S):
+    if expiry is not None and not (is_number(expiry) and expiry <= cluster_time.now_s() + MAX_TTL_S):
         raise InvalidRequest(f'"{name}" must be a Unix time in seconds, at most 100 years ahead, not {expiry!r:.40}')
     return expiry
 

@@ -7,7 +7,6 @@ snapshot. Their sizes are asked first: a page stays small, and a key that no ent
 import contextlib
 import math
 import re
-import time
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -16,6 +15,7 @@ import redis
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import printable
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.records import CUTOFF, Line, Record, name_form, value_form
 from crdtkv.transfer.redis_server import RedisServer
 from crdtkv.transfer.redis_url import connection_options, name_of
@@ -127,7 +127,7 @@ class RedisSource:
     def _read(self, keys: list[_Key]) -> list[Line]:
         reads = [[(_READS[kind][0], name, *_READS[kind][1:]), ("PTTL", name)] for name, kind in keys]
         answers = self._ask([command for pair in reads for command in pair])
-        now_s, contents = time.time(), answers[::2]
+        now_s, contents = cluster_time.now_s(), answers[::2]
         hashes = {
             key: content[::2]
             for key, content in zip(keys, contents, strict=True)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
-from crdtkv.admin.findings import answering
+from crdtkv.admin.findings import Statuses, answering
 from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
@@ -32,6 +32,7 @@ from crdtkv.features import features_of
 from crdtkv.ids import Key, check_name
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
 from crdtkv.operations.survey import connected
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
@@ -103,10 +104,11 @@ def restore(
             async def restore_keys(clients: dict[str, Client]) -> int:
                 work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since)
                 client = clients[datacenters[0]]
-                before, disks = await live_buckets(client, cluster), disks_in(await statuses_of(clients))
-                await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
+                before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
+                with cluster_time.following(_time_ms(statuses)):
+                    await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
-                check_same_disks(disks, await statuses_of(clients))
+                check_same_disks(disks_in(statuses), await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
                 return work.set_aside
 
@@ -189,8 +191,16 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
 async def _outdated(
     backup: "Backup", selected: list[str], prefix: bytes, clients: dict[str, Client]
 ) -> dict[str, Outdated]:
-    found = outdated_in(await statuses_of(clients), selected or backup.buckets, backup.made_at_s)
-    return with_live_keys(found, backup.read(found, prefix))
+    statuses = await statuses_of(clients)
+    found = outdated_in(statuses, selected or backup.buckets, backup.made_at_s)
+    with cluster_time.following(_time_ms(statuses)):
+        return with_live_keys(found, backup.read(found, prefix))
+
+
+def _time_ms(statuses: Statuses) -> int:
+    """Return the earliest time of any node: restoring an expired key does no harm. Refusing buckets answer no query."""
+    nodes = [node for _, _, node in answering(statuses)]
+    return min([node.wall_ms + node.clock_correction_ms for node in nodes if node.wall_ms], default=0)
 
 
 def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]) -> None:

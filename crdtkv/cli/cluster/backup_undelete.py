@@ -21,6 +21,7 @@ from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
 from crdtkv.errors import InvalidRequest, UnknownBucket
 from crdtkv.operations.buckets import live_buckets
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
@@ -75,7 +76,10 @@ def undelete(
         entries = backup.read([bucket], start)
 
         async def act(client: Client) -> tuple[Undelete, Tally]:
-            with progress_bar("comparing" if is_dry else "writing") as progress:
+            with (
+                cluster_time.following(await cluster_time.reading_ms(client.bucket(bucket))),
+                progress_bar("comparing" if is_dry else "writing") as progress,
+            ):
                 tally = Tally(progress)
                 work = Undelete(client, tally, is_dry, overwrite)
                 await (work.roll_back(entries, bucket, start) if rolls_back else work.run(entries))

@@ -24,6 +24,7 @@ from crdtkv.client.client import Client
 from crdtkv.config.model import LimitsConfig
 from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import ADDRESS_PATTERN, DEFAULT_BUCKET
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.exporting import export_bucket
 from crdtkv.transfer.importing import Import, longest_record
 from crdtkv.transfer.record_file import FileFormat, RecordFile, opened
@@ -112,7 +113,10 @@ def import_(
 
         async def act(client: Client) -> tuple[Tally, Exception | None]:
             _require_bucket(client, bucket)
-            with progress_bar("comparing" if dry_run else "importing", source.count) as progress:
+            with (
+                cluster_time.following(await cluster_time.reading_ms(client.bucket(bucket))),
+                progress_bar("comparing" if dry_run else "importing", source.count) as progress,
+            ):
                 tally = Tally(progress)
                 job = Import(client, bucket, tally, await _ttl_s(client, bucket), dry_run, listed.add)
                 try:
