@@ -4,7 +4,7 @@ A file has the meaning that importing its lines one after the other would have. 
 key replaces is not written at all: a second import of the file then finds no differences, and writes nothing. For types
 that only grow every line counts; the same holds for their fields in a map, which are joined.
 
-The file is read twice. The first pass finds invalid lines before anything is written, and notes the last line of each
+The file is read twice. The first pass finds invalid lines before anything is written, and notes the lines of each
 key in a temporary database, so that memory does not grow with the file.
 """
 
