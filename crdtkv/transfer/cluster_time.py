@@ -5,6 +5,7 @@ whole process, which runs one command: sources convert TTLs to Unix times in oth
 """
 
 import contextlib
+import os
 import time
 from collections.abc import Iterator
 from typing import Any, Final
@@ -13,10 +14,9 @@ from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.internal import scope_of
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import CrdtkvError
 from crdtkv.quorum.level import ONE
 
-#: A smaller difference may be only the delay of the node's reply.
+#: A smaller difference is ignored, so that a correct clock is used as it is.
 NEGLIGIBLE_S: Final = 1.0
 _ahead_s = [0.0]
 
@@ -32,20 +32,30 @@ def visible(entry: Entry) -> Entry:
 
 
 @contextlib.contextmanager
-def following(reading_ms: int) -> Iterator[None]:
-    """Follow the time that a node has just reported; 0 if it is unknown."""
-    ahead_s = reading_ms / 1000 - time.time()
-    _ahead_s.append(ahead_s if reading_ms and abs(ahead_s) > NEGLIGIBLE_S else 0.0)
+def following(ahead_s: float) -> Iterator[None]:
+    """Follow a cluster whose time is so far ahead of this machine's."""
+    _ahead_s.append(ahead_s)
     try:
         yield
     finally:
         _ahead_s.pop()
 
 
-async def reading_ms(bucket: Bucket[Any]) -> int:
-    """Ask a node for its time, with no more than the `read` grant. Below cluster version 3, it is unknown."""
-    try:
-        found = await scope_of(bucket).ref("register", b"any").query("expiry", (), ONE, None)
-    except CrdtkvError:
-        return 0  # the command waits for the cluster, or reports the error for each key
-    return int(found[0])
+def difference_s(reading_ms: int, asked_s: float) -> float:
+    """Return how far a node is ahead, given the time that it has just reported (0: none) and when it was asked."""
+    reading_s, answered_s = reading_ms / 1000, time.time()
+    if not reading_ms or asked_s - NEGLIGIBLE_S <= reading_s <= answered_s + NEGLIGIBLE_S:
+        return 0.0
+    return reading_s - answered_s
+
+
+async def measure_s(bucket: Bucket[Any]) -> float:
+    """Return how far the nodes are ahead. Below cluster version 3 they report no time.
+
+    Raises:
+        Forbidden: the user may not read the whole bucket.
+        CrdtkvError: no node has answered. Each call asks about another key, whose replicas may be up.
+    """
+    asked_s = time.time()
+    found = await scope_of(bucket).ref("register", os.urandom(8)).query("expiry", (), ONE, None)
+    return difference_s(found[0], asked_s)

@@ -9,12 +9,14 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import nullcontext
+from typing import TypeVar
 
 from crdtkv.client.client import Client
 from crdtkv.client.for_each import for_each
 from crdtkv.errors import (
     ConfigError,
     CrdtkvError,
+    Forbidden,
     InsufficientStorage,
     NoNodeReachable,
     Overloaded,
@@ -22,6 +24,7 @@ from crdtkv.errors import (
     Unavailable,
     WriteTimeout,
 )
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.record_writer import write_record
 from crdtkv.transfer.records import Line, Record
 from crdtkv.transfer.tally import Tally
@@ -31,6 +34,8 @@ WORKERS = 128
 LARGE_PARTS, LARGE_AT_ONCE = 100, 3
 RETRY_FOR_S = 60.0
 _TRANSIENT = (Unavailable, ReadTimeout, WriteTimeout, Overloaded, InsufficientStorage, NoNodeReachable)
+
+T = TypeVar("T")
 
 
 def longest_record(entry_kib: int) -> int:
@@ -44,7 +49,7 @@ class Retries:
     def __init__(self) -> None:
         self._outage: CrdtkvError | None = None
 
-    async def run(self, attempt: Callable[[], Awaitable[str]]) -> str:
+    async def run(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Return the outcome of the first attempt that the cluster answers."""
         if self._outage is not None:
             raise self._outage.with_traceback(None)
@@ -58,6 +63,15 @@ class Retries:
                     raise
             await asyncio.sleep(pause_s)
             pause_s = min(1.0, pause_s * 2)
+
+
+async def cluster_ahead_s(client: Client, bucket: str, warn: Callable[[str], None]) -> float:
+    """Return the argument of `cluster_time.following`, after waiting out an outage as the writes do."""
+    try:
+        return await Retries().run(lambda: cluster_time.measure_s(client.bucket(bucket)))
+    except Forbidden:
+        warn("using this machine's clock for expiries: reading the nodes' time needs `read` on the whole bucket")
+        return 0.0
 
 
 class Import:

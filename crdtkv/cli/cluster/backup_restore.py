@@ -5,11 +5,12 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
+from statistics import median_low
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
-from crdtkv.admin.findings import Statuses, answering
+from crdtkv.admin.findings import answering
 from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
@@ -80,7 +81,8 @@ def restore(
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
-    with opened(places, name, cache, allow_incomplete, at, selected) as backup:
+    ahead_s = _run(cluster, datacenters, _cluster_ahead_s)
+    with cluster_time.following(ahead_s), opened(places, name, cache, allow_incomplete, at, selected) as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
         find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
         outdated = _run(cluster, datacenters, find_outdated)
@@ -104,11 +106,10 @@ def restore(
             async def restore_keys(clients: dict[str, Client]) -> int:
                 work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since)
                 client = clients[datacenters[0]]
-                before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
-                with cluster_time.following(_time_ms(statuses)):
-                    await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
+                before, disks = await live_buckets(client, cluster), disks_in(await statuses_of(clients))
+                await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
-                check_same_disks(disks_in(statuses), await statuses_of(clients))
+                check_same_disks(disks, await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
                 return work.set_aside
 
@@ -188,19 +189,21 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
     return available
 
 
+async def _cluster_ahead_s(clients: dict[str, Client]) -> float:
+    """Return how far the nodes' time is ahead, from their status: a bucket that awaits a restore refuses queries."""
+    asked_s = time.time()
+    nodes = [node for _, _, node in answering(await statuses_of(clients))]
+    if not nodes:
+        raise NoNodeReachable("no node answers")
+    readings_ms = [node.wall_ms + node.clock_correction_ms for node in nodes if node.wall_ms]
+    return cluster_time.difference_s(median_low(readings_ms or [0]), asked_s)
+
+
 async def _outdated(
     backup: "Backup", selected: list[str], prefix: bytes, clients: dict[str, Client]
 ) -> dict[str, Outdated]:
-    statuses = await statuses_of(clients)
-    found = outdated_in(statuses, selected or backup.buckets, backup.made_at_s)
-    with cluster_time.following(_time_ms(statuses)):
-        return with_live_keys(found, backup.read(found, prefix))
-
-
-def _time_ms(statuses: Statuses) -> int:
-    """Return the earliest time of any node: restoring an expired key does no harm. Refusing buckets answer no query."""
-    nodes = [node for _, _, node in answering(statuses)]
-    return min([node.wall_ms + node.clock_correction_ms for node in nodes if node.wall_ms], default=0)
+    found = outdated_in(await statuses_of(clients), selected or backup.buckets, backup.made_at_s)
+    return with_live_keys(found, backup.read(found, prefix))
 
 
 def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]) -> None:
@@ -208,7 +211,7 @@ def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]
         complain(str(one))
     # What was collected before cluster version 5 has left no horizon.
     has_horizons = all(features_of(node.cluster_version).barriers for node in backup.nodes)
-    if not has_horizons and time.time() - backup.made_at_s > cluster.collection.gc_grace_s:
+    if not has_horizons and cluster_time.now_s() - backup.made_at_s > cluster.collection.gc_grace_s:
         complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
 
 

@@ -1,7 +1,6 @@
 """The option `--at` of the `backup` verbs."""
 
 import re
-import time
 from datetime import UTC, datetime
 from typing import Annotated
 
@@ -9,6 +8,7 @@ import typer
 
 from crdtkv.backup.repository import LATEST
 from crdtkv.errors import InvalidRequest
+from crdtkv.transfer import cluster_time
 
 At = Annotated[
     str | None,
@@ -34,7 +34,7 @@ def time_ms_of(text: str) -> int | None:
     try:
         if re.fullmatch(rf"({_AMOUNT}){{1,4}} ago", words):
             ago_s = sum(float(amount) * _seconds_in(unit) for amount, unit in re.findall(_AMOUNT, words))
-            at = datetime.fromtimestamp(time.time() - ago_s, UTC)
+            at = datetime.fromtimestamp(cluster_time.now_s() - ago_s, UTC)
         else:
             at = datetime.fromisoformat(words.removesuffix(" utc").upper())
         if at.year in _YEARS and not words.replace(".", "").isdigit():  # a Unix time can look like a date

@@ -22,6 +22,7 @@ from crdtkv.client.client import Client
 from crdtkv.errors import InvalidRequest, UnknownBucket
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.transfer import cluster_time
+from crdtkv.transfer.importing import cluster_ahead_s
 from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
@@ -76,10 +77,7 @@ def undelete(
         entries = backup.read([bucket], start)
 
         async def act(client: Client) -> tuple[Undelete, Tally]:
-            with (
-                cluster_time.following(await cluster_time.reading_ms(client.bucket(bucket))),
-                progress_bar("comparing" if is_dry else "writing") as progress,
-            ):
+            with progress_bar("comparing" if is_dry else "writing") as progress:
                 tally = Tally(progress)
                 work = Undelete(client, tally, is_dry, overwrite)
                 await (work.roll_back(entries, bucket, start) if rolls_back else work.run(entries))
@@ -88,7 +86,8 @@ def undelete(
         return with_client(config, dc, "LOCAL_QUORUM", _TIMEOUT_S, act)
 
     target = with_client(config, dc, None, _TIMEOUT_S, described)  # before a long download
-    with opened(places, name, cache, allow_incomplete, at, [bucket]) as backup:
+    ahead_s = with_client(config, dc, None, _TIMEOUT_S, lambda client: cluster_ahead_s(client, bucket, complain))
+    with cluster_time.following(ahead_s), opened(places, name, cache, allow_incomplete, at, [bucket]) as backup:
         if not allow_relocation and (saved := backup.buckets.get(bucket)):
             check_confined(bucket, saved, target, cluster.datacenters)
         plan, tally = run(backup, is_dry=True)

@@ -26,7 +26,7 @@ from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import ADDRESS_PATTERN, DEFAULT_BUCKET
 from crdtkv.transfer import cluster_time
 from crdtkv.transfer.exporting import export_bucket
-from crdtkv.transfer.importing import Import, longest_record
+from crdtkv.transfer.importing import Import, cluster_ahead_s, longest_record
 from crdtkv.transfer.record_file import FileFormat, RecordFile, opened
 from crdtkv.transfer.table_input import Table
 from crdtkv.transfer.tally import Tally
@@ -114,7 +114,7 @@ def import_(
         async def act(client: Client) -> tuple[Tally, Exception | None]:
             _require_bucket(client, bucket)
             with (
-                cluster_time.following(await cluster_time.reading_ms(client.bucket(bucket))),
+                cluster_time.following(await cluster_ahead_s(client, bucket, complain)),
                 progress_bar("comparing" if dry_run else "importing", source.count) as progress,
             ):
                 tally = Tally(progress)
