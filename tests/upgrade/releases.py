@@ -11,7 +11,7 @@ from crdtkv.version import VERSION
 ROOT = Path(__file__).parents[2]
 PROGRAMS = Path(__file__).parent / "programs"
 #: Oldest first. After adding a release, run `python -m tests.upgrade.recorded_surface VERSION`.
-COMMITS = {"0.1.0": "51eb5bc", "0.2.0": "7181461", "0.3.0": "7aca997d", "0.4.0": "345cd572"}
+COMMITS = {"0.1.0": "51eb5bc", "0.2.0": "7181461", "0.3.0": "7aca997d", "0.4.0": "345cd572", "0.5.0": "ac5aea3d"}
 #: The releases that can be upgraded one node at a time.
 ROLLING = [*COMMITS][1:]
 HANG_S = 180
