@@ -1,8 +1,8 @@
-"""`VirtualLoop`: runs asyncio tasks and futures on the scheduler of a run. It has no timers and no I/O."""
+"""`VirtualLoop`: runs asyncio tasks, futures and timers on the scheduler of a run. It has no I/O."""
 
 import asyncio
 from collections.abc import Callable
-from contextvars import Context
+from contextvars import Context, copy_context
 from itertools import count
 from typing import Any
 
@@ -20,8 +20,17 @@ class _Task(asyncio.Task[Any]):
         return self._number
 
 
+class _Handle:
+    """A callback that is due."""
+
+    is_canceled = False
+
+    def cancel(self) -> None:
+        self.is_canceled = True
+
+
 class VirtualLoop:
-    """The methods of an event loop that tasks, task groups and futures call."""
+    """The methods of an event loop that tasks, task groups, futures and timeouts call."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
@@ -35,18 +44,36 @@ class VirtualLoop:
         """Return a new future."""
         return asyncio.Future(loop=self)
 
-    def call_soon(self: Any, callback: Callable[..., object], *arguments: object, context: Context) -> None:
-        """Run a callback at the present virtual time; an exception from it ends the run."""
+    def time(self) -> float:
+        """Return the virtual time."""
+        return self._scheduler.now
+
+    def call_soon(self, act: Callable[..., object], *arguments: object, context: Context | None = None) -> _Handle:
+        """Run a callback at the present virtual time."""
+        return self.call_later(0.0, act, *arguments, context=context)
+
+    def call_at(self, at_s: float, act: Callable[..., object], *arguments: object) -> _Handle:
+        """Run a callback at a virtual time."""
+        return self.call_later(at_s - self.time(), act, *arguments)
+
+    def call_later(
+        self: Any, delay_s: float, act: Callable[..., object], *arguments: object, context: Context | None = None
+    ) -> _Handle:
+        """Run a callback after a delay; an exception from it ends the run."""
+        handle, within = _Handle(), copy_context() if context is None else context
 
         def run() -> None:
+            if handle.is_canceled:
+                return
             before = asyncio._get_running_loop()
             asyncio._set_running_loop(self)
             try:
-                context.run(callback, *arguments)
+                within.run(act, *arguments)
             finally:
                 asyncio._set_running_loop(before)
 
-        self._scheduler.after(0.0, run)
+        self._scheduler.after(delay_s, run)
+        return handle
 
     def get_debug(self) -> bool:
         """Return False."""

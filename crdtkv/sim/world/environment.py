@@ -12,12 +12,15 @@ from crdtkv.sim.world.tracing import Trace
 
 
 class Environment:
-    """The environment of one run. `observer` is replaced before the first process starts."""
+    """The environment of one run. `observer` is replaced before the first process starts.
 
-    def __init__(self, plan: Plan) -> None:
+    A `config` replaces that of the plan's shape. Worlds that exist side by side share a `scheduler`.
+    """
+
+    def __init__(self, plan: Plan, config: ClusterConfig | None = None, scheduler: Scheduler | None = None) -> None:
         self.plan = plan
-        self.config = config_of(plan.shape, plan.datacenters, plan.bucket)
-        self.scheduler = Scheduler()
+        self.config = config or config_of(plan.shape, plan.datacenters, plan.bucket)
+        self.scheduler = scheduler or Scheduler()
         self.network = Network(self.scheduler, plan.seed, plan.weather)
         self.random = Random(f"world {plan.seed}")
         self.trace = Trace(self.scheduler)

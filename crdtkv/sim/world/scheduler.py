@@ -24,3 +24,10 @@ class Scheduler:
             self.now, _, act = heapq.heappop(queue)
             act()
         self.now = at_s
+
+    def skip(self, seconds: float) -> None:
+        """Let time pass while every process stands still. The callbacks that fall due run late, in their order."""
+        self.now += seconds
+        waiting, self._queue[:] = sorted(self._queue), []
+        for at_s, _, act in waiting:
+            self.after(at_s - self.now, act)

@@ -8,6 +8,7 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import StorageError
 from crdtkv.node.core import NodeCore
 from crdtkv.node.geo_replication.pacing import Pacing
@@ -16,6 +17,7 @@ from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.world.environment import Environment
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.nats import SimNats
+from crdtkv.sim.world.scheduler import Scheduler
 from crdtkv.sim.world.view import NodeView, Place
 
 #: A link is given up after this much silence.
@@ -58,8 +60,8 @@ class Endpoint(Protocol):
 class SimWorld(Environment):
     """One world. No process runs before `begin`."""
 
-    def __init__(self, plan: Plan) -> None:
-        super().__init__(plan)
+    def __init__(self, plan: Plan, config: ClusterConfig | None = None, scheduler: Scheduler | None = None) -> None:
+        super().__init__(plan, config, scheduler)
         self.nodes: dict[str, SimNode] = {}
         self.nats = SimNats(self, self.nodes)
         for dc, dc_config in self.config.datacenters.items():

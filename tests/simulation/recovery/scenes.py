@@ -1,0 +1,323 @@
+"""`Story`: one run. Its seed turns on some kinds of scenes, and hours pass between them.
+
+The operator follows the manual, and heeds a refusal. It takes no precaution that a command does not ask for.
+"""
+
+import contextlib
+import math
+from dataclasses import replace
+from random import Random
+
+from crdtkv import CrdtkvError
+from crdtkv.sim.actors.chaos import Chaos
+from crdtkv.sim.plan import swarm
+from crdtkv.sim.plan.plan import Plan
+from crdtkv.sim.plan.shape import Shape, Weather
+from crdtkv.sim.world.stored import violated
+
+from .applications import BUCKETS, HOUR_S, Applications
+from .oracle import DAY_S, Oracle, iso, window_at
+from .site import Site, Sites
+
+REAL, SPARE = 1, 2
+#: Data centers, and nodes in each.
+SHAPES = ((1, 1), (1, 3), (1, 3), (1, 4), (2, 1), (2, 1), (2, 3))
+#: The switches of mixed runs that a storm may turn on. None of them may lose an acknowledged write.
+STORMS = ("processes", "disk errors", "links", "nats", "streams", "ring", "node removed")
+#: An archiver that runs has a write after this long.
+ARCHIVED_S = 5.0
+SCENES = 8
+
+
+class Story:
+    def __init__(self, seed, machine):
+        self.machine, self.random = machine, Random(f"story {seed}")
+        self.oracle, self.sites = Oracle(machine), Sites(machine)
+        datacenters, nodes = self.random.choice(SHAPES)
+        self.shape = Shape(datacenters=datacenters, nodes=nodes, partitions=self.random.choice((1, 2)))
+        self.is_archived, self.has_wrong_clocks = self.random.random() < 0.85, self.random.random() < 0.3
+        self.archiver = None
+        #: Times at which the real cluster was serving.
+        self.moments = []
+
+    @property
+    def site(self):
+        return self.oracle.site
+
+    @property
+    def now_s(self):
+        return self.machine.now_s
+
+    def play(self):
+        random, oracle = self.random, self.oracle
+        kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
+        kinds += [self.dropped_bucket, self.lost_datacenter, self.snapshots]
+        kinds = [self.backup, *random.sample(kinds, 4)]
+        with oracle.watching_backups():
+            oracle.site = self._started(REAL)
+            self.applications = oracle.applications = Applications(self.machine, oracle.model, random, self.site.config)
+            self._keep_archiver()
+            self._work()
+            oracle.must("create")
+            for scene in random.choices(kinds, k=SCENES):
+                self._skip(random.choice((0, 0, 2, 13, 25)) * HOUR_S)
+                self.machine.note(f"== {scene.__name__}")
+                oracle.clock_error_s = random.choice((0, -2 * DAY_S, 9 * DAY_S)) * self.has_wrong_clocks
+                self._work()
+                scene()
+                self._keep_archiver()
+                self.look_back()
+            oracle.settle()
+            oracle.check("serving")
+
+    def look_back(self):
+        for bucket in ("sessions", self.random.choice(BUCKETS)):
+            self.oracle.export(bucket, *self._source())
+
+    def backup(self):
+        """Back up and prune, perhaps while one node's clock is overruled."""
+        days, node = self.random.choice((0, 1, 1, 2)), self.random.choice([*self.site.nodes.values()])
+        retention = ("--keep-days", days) if days else ("--keep", self.random.randint(1, 2))
+        if self.has_wrong_clocks and self.shape.nodes >= 3:
+            self.site.set_clock(node, self.random.choice((-2, 2)) * DAY_S)
+            self.machine.sleep(3)
+        self.oracle.prune("create", *self.random.choice(((), retention)), days=days)
+        self.oracle.prune("prune", *retention, days=days)
+        self.site.set_clock(node, 0)
+
+    def night(self):
+        """Let sessions expire and be collected, then use their keys again."""
+        self._skip(2 * HOUR_S)
+        for _ in range(12 * self.shape.datacenters):
+            self.applications.busy = [key for key in self.applications.keys if key.bucket == "default"]
+            self.machine.sleep(0.3 * self.shape.datacenters**2)
+            self._skip(305)
+        counters = [node.core.stats.counters for node in self.site.nodes.values()]
+        self.oracle.counts["nights with collection"] += any(one.get("tombstones_collected") for one in counters)
+        self._work()
+
+    def storm(self):
+        """Let the faults of a mixed run strike, with a backup among them."""
+        site, on = self.site, self.random.sample(STORMS, 2)
+        drawn = swarm.incidents(on, self.random, self.shape, site.plan.datacenters, 6.0)
+        site.plan = replace(site.plan, incidents=tuple(one for one in drawn if one.kind != "ring_change"))
+        chaos = Chaos(site, site.operator)
+        if self.archiver and self.random.random() < 0.3:
+            self.machine.cancel(self.archiver.task)
+        for _ in range(3):
+            self.machine.sleep(self.random.uniform(1, 3))
+            self.moments.append(self.now_s)
+        self.oracle.run("create", "--wait", 1, interrupt_at_s=self.now_s + self.random.choice((0.03, 5)))
+        chaos.heal()
+        self.oracle.settle()
+
+    def bad_deploy(self):
+        bucket, random = self.random.choice(BUCKETS), self.random
+        source, window = self._source()
+        for key in self.applications.keys:
+            if key.bucket == bucket:
+                self.applications.write(key, deletes=random.random() < 0.6)
+        self.machine.sleep(random.choice((0.1, 4, 4)))
+        how = {"overwrites": random.random() < 0.6}
+        if source[0] == "--at" and random.random() < 0.0:
+            source, how = (*source, "--until", iso(self.now_s)), {"until": window_at(self.now_s)}
+        self.applications.busy = [key for key in self.applications.keys if key.bucket == bucket]
+        self.machine.sleep(random.uniform(0, 2))
+        self.oracle.undelete(bucket, source, window, **how, **self._interruption())
+
+    def needless_restore(self):
+        """Restore into a cluster that has lost nothing: only a bucket that the command names may change."""
+        began_s, done = self.now_s, self.oracle.run("restore", "--name", "latest", "--restart")
+        named = [name for name in BUCKETS if f"horizon of bucket {name}" in done.output["stderr"] and not done.code]
+        self.oracle.settle()
+        for key in [key for key in self.oracle.model.histories if key.bucket in named]:
+            self.oracle.model.amend(key, began_s, self.now_s, lambda _: [None])
+        self.oracle.check("restore into an intact cluster")
+
+    def dropped_bucket(self):
+        source, window = self._source(is_recent=True)
+        self._hold()
+        self.machine.wait(self.applications.clients["eu"].drop_bucket("orders"))
+        lost_s = self.now_s
+        self.machine.sleep(5)
+        self._resume()
+        if (done := self.oracle.run("restore", "--bucket", "orders", *source)).code:
+            name, window = next(one for one in reversed(self.oracle.backups) if one.window[1] < lost_s)
+            done = self.oracle.must("restore", "--bucket", "orders", "--name", name)
+        self.oracle.recovered("restore of a dropped bucket", done, lost_s, lambda _: window, ["orders"])
+        self.oracle.must("create")
+
+    def rehearsal(self):
+        """Rebuild the cluster on spare machines, with the same name and destination, from a backup or from disks."""
+        oracle, is_clone = self.oracle, self.random.random() < 0.3
+        spare = self._started(SPARE, awaits_restore=not is_clone, disks=self.site if is_clone else None)
+        if not is_clone:
+            oracle.must("restore", "--name", oracle.backups[-1].name, site=spare)
+        follows = self.is_archived and self.random.random() < 0.4
+        if follows:
+            self.machine.cancel(self.archiver.task)
+            other = oracle.run("follow", site=spare, is_service=True)
+        self.machine.run("put", "smoke-test", "1", "--bucket", "sessions", "--config", spare.file)
+        oracle.prune("create", *self.random.choice(((), ("--keep", 1))), site=spare)
+        if follows:
+            self.machine.sleep(15)
+            self.machine.cancel(other.task)
+        spare.destroy()
+        self._keep_archiver()
+        self._work()
+
+    def disaster(self):
+        """Lose all nodes, perhaps one after another, and rebuild the cluster."""
+        self._catch_up()
+        deaths_s = []
+        if len(self.site.nodes) > 1 and self.random.random() < 0.5:
+            deaths_s.append(self.now_s)
+            self.site.retire(self.random.choice([*self.site.nodes.values()]))
+            self._work(self.random.choice((1, 10)))
+        self.site.destroy()
+        self._rebuild(BUCKETS, deaths_s, lambda awaits: setattr(self.oracle, "site", self._started(REAL, awaits)))
+
+    def lost_datacenter(self):
+        """Lose the disks of `eu`, with or without its NATS, and restore what only it had."""
+        site, is_alone = self.site, self.shape.datacenters == 1
+        self._catch_up()
+        self._hold()
+        self.oracle.settle()
+        for node in site.nodes_in("eu"):
+            site.retire(node)
+
+        def start(awaits):
+            if awaits and not is_alone:
+                site.retire_datacenter("eu")
+            site.nats._awaits_restore = awaits
+            for node in site.nodes_in("eu"):
+                site.reinstall(node)
+            self._accept_losses()
+
+        self._rebuild(BUCKETS if is_alone else ["invoices"], [], start)
+
+    def snapshots(self):
+        """Put back the disk of one node, or those of all, whose data centers took their snapshots hours apart."""
+        site, put_back, windows = self.site, {}, {}
+        for name in self.random.sample(site.plan.datacenters, self.shape.datacenters):
+            self.oracle.settle()
+            put_back |= {node: node.disk.snapshot() for node in site.nodes_in(name)}
+            windows[name] = self.oracle.settled_s, self.now_s
+            self.random.choice((self.night, self._work))()
+        is_all = len(put_back) == 1 or self.random.random() < 0.5
+        self._hold()
+        self.oracle.settle()
+        lost_s, nodes = self.now_s, [*put_back] if is_all else [[*site.nodes.values()][-1]]
+        for node in nodes:
+            site.stop(node, 0)
+            put_back[node]()
+        for node in nodes:
+            site.start(node)
+        self._accept_losses()
+        if not is_all:
+            windows = {"eu": (lost_s, lost_s)}
+        newest = max(windows.values())
+        self.oracle.recovered("snapshots", None, lost_s, lambda key: windows["eu"] if "invoices" in key else newest)
+        self.oracle.must("create")
+
+    def _rebuild(self, buckets, deaths_s, start):
+        """Bring back buckets that have just been lost; nodes had died before at `deaths_s`."""
+        oracle, lost_s, backup = self.oracle, self.now_s, self.oracle.backups[-1]
+        selected = () if buckets is BUCKETS else ("--bucket", *buckets)
+        self._hold()
+        start(awaits := self.random.random() < 0.7)
+        if awaits and self.site.topology_of("eu").restores.is_active:
+            self._resume()
+        if self.random.random() < 0.4:  # the schedule goes on
+            oracle.run("create", "--wait", 1)
+            self.machine.sleep(self.random.choice((0, 8)))
+
+        def archived(key):
+            writes = oracle.model.histories[key]
+            may_be_unpublished = any(one.began_s <= at_s <= one.ended_s + 1 for at_s in deaths_s for one in writes)
+            return None if may_be_unpublished else (lost_s - ARCHIVED_S, lost_s)
+
+        attempts = [(("--at", "latest", *more), archived) for more in ((), ("--allow-incomplete",)) if self.is_archived]
+        attempts += [(("--name", name), lambda _: backup.window) for name in ("latest", backup.name)]
+        for source, window_of in attempts:
+            done = oracle.run("restore", *source, *selected, **self._interruption())
+            done = oracle.run("restore", *source, *selected) if done.code not in (0, 2) else done
+            if not done.code:
+                what = " ".join(["restore", *source]).replace(backup.name, "NAME")
+                oracle.recovered(what, done, lost_s, window_of, buckets)
+                oracle.must("create")
+                return
+        raise AssertionError("every restore is refused")
+
+    def _started(self, place, awaits_restore=False, disks=None):
+        plan = Plan(self.random.getrandbits(32), 0, self.shape, Weather(), (), ())
+        site = Site(self.sites, place, plan, awaits_restore)
+        if disks:
+            site.copy_disks_of(disks)
+        site.begin([site.operator])
+        self.machine.until(lambda: site.unsettled(-math.inf))
+        return site
+
+    def _accept_losses(self):
+        def obstacle():
+            for name in self.site.plan.datacenters:
+                if any(node.core and node.core.parts.enrollment.lost.shards for node in self.site.nodes_in(name)):
+                    self.machine.run("accept-loss", "--yes", "--wait", 1, "--dc", name, "--config", self.site.file)
+            return self.site.unsettled(self.now_s - 1)
+
+        self.machine.sleep(5)
+        self.machine.until(obstacle, every_s=3)
+
+    def _source(self, is_recent=False):
+        """Return the options that name some past data, and its window."""
+        if self.is_archived and self.random.random() < 0.75:
+            at_s = self.moments[-1] if is_recent or self.random.random() < 0.5 else self.random.choice(self.moments)
+            return ("--at", iso(at_s)), window_at(at_s)
+        return ("--name", "latest"), self.oracle.backups[-1].window
+
+    def _interruption(self):
+        return {"interrupt_at_s": self.now_s + self.random.uniform(0, 1)} if self.random.random() < 0.2 else {}
+
+    def _keep_archiver(self):
+        """Restart the archiver if it has ended, as a service manager does."""
+        if self.archiver and self.archiver.task.done() and not self.archiver.task.cancelled():
+            with contextlib.suppress(CrdtkvError):
+                self.archiver.task.result()
+        if self.is_archived and (not self.archiver or self.archiver.task.done()):
+            self.archiver = self.oracle.run("follow", is_service=True)
+
+    def _catch_up(self):
+        """Wait until the archive can recover the present: a healthy cluster must get there by itself."""
+
+        for pause_s in (0, 0, 0, 60, 0, 0, HOUR_S, *[0] * 8):
+            if not self.is_archived or self.oracle.can_recover(self.now_s - ARCHIVED_S):
+                return
+            self._keep_archiver()
+            self._skip(pause_s)
+            self._work()
+        violated("progress", "the archive lags behind a healthy cluster")
+
+    def _work(self, seconds=3.5):
+        """Let the applications use most keys, and then some of them."""
+        for key in self.applications.keys:
+            if self.random.random() < 0.7:
+                self.applications.write(key)
+        self._resume()
+        self.machine.sleep(seconds)
+        self.moments.append(self.now_s)
+
+    def _resume(self):
+        self.applications.busy = self.random.sample(self.applications.keys, 6)
+
+    def _hold(self):
+        self.applications.busy = []
+        self.applications.finish_writes()
+
+    def _skip(self, seconds):
+        """Let time pass at once, and on past the full hour if that is near."""
+        into_hour_s = (self.now_s + seconds + 600) % HOUR_S
+        if seconds := seconds + max(0, 660 - into_hour_s):
+            self._hold()
+            self.machine.sleep(0.3)
+            self.machine.scheduler.skip(seconds)
+            self.machine.sleep(0.1)
