@@ -17,12 +17,13 @@ import crdtkv
 import crdtkv.sync
 from crdtkv.adapters.keys import fitted
 from crdtkv.client.arguments import MAX_TTL_S, ttl_ms
+from crdtkv.client.internal import executor_of
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.errors import without_errors
-from crdtkv.runtime import clock
+from crdtkv.sync.mirror import asynchronous
 
 #: A non-atomic increment appends its expiry and a marker to the pickle; `pickle.loads` ignores trailing bytes.
-#: Writes take a relative TTL, so otherwise latency and clock skew would postpone the expiry with every increment.
+#: Writes take a relative TTL, so otherwise latency would postpone the expiry with every increment.
 _EXPIRY = struct.Struct(">dc")
 _MARKER = b"@"
 
@@ -34,6 +35,7 @@ class PickledCache:
         if not isinstance(atomic, bool):
             raise crdtkv.InvalidRequest(f"atomic must be True or False, not {atomic!r:.40}")
         self._is_atomic = atomic
+        self._client = kv
         self._kv = kv.bucket(bucket, of=crdtkv.BYTES).lww()
         self._prefix = prefix
 
@@ -111,7 +113,7 @@ class PickledCache:
         is_touched = isinstance(entry.state, LastWriterWins) and entry.state.winner and entry.state.winner.touched
         if stored.endswith(_MARKER) and not is_touched:
             expires_at_s = float(_EXPIRY.unpack(stored[-_EXPIRY.size :])[0])
-        left_s = max(0.001, expires_at_s - clock.wall_s())
+        left_s = max(0.001, expires_at_s - executor_of(asynchronous(self._client)).host.cluster_clock.now_s())
         self._kv.put(self._name(key), _dumps(value) + _EXPIRY.pack(expires_at_s, _MARKER), ttl=_ttl(left_s))
         return value
 

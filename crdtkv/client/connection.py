@@ -87,8 +87,9 @@ class Connection:
         self._host.step([Returned(self._number, outgoing.returned)])
 
     def beat(self, link: Link) -> None:
-        """Pass on a new epoch, so that an idle client follows changes; the link itself detects silence."""
+        """Pass on the time, and a new epoch, so that an idle client follows changes; the link detects silence."""
         self._notice_pause()
+        self._note_time(link)
         known = self._host.core.routing.links.get(self._number)
         if known is not None and link.peer_epoch > known.epoch:
             self.frame(link, Frame(link.peer_epoch, [], 0))
@@ -104,6 +105,15 @@ class Connection:
             self._link = None
             self._host.step([LinkDown(self._number, refused)])
             self._dialer.lost()
+
+    def _note_time(self, link: Link) -> None:
+        """Set the clock by the data center in use, whose nodes judge this client's expiries."""
+        beat, node, routing = link.peer_beat, link.hello, self._host.core.routing
+        if beat.time_ms is None or node is None or (routing.views and node.datacenter != routing.current.name):
+            return
+        # The heartbeat may have waited behind large replies, or for a busy event loop.
+        waited_s = clock.monotonic_s() + link.clock_ahead_s - beat.clock_ms / 1000
+        self._host.cluster_clock.heard(node.name, beat.time_ms / 1000 + waited_s, bool(beat.is_sure))
 
     def _notice_pause(self) -> None:
         before, self._heard_at = self._heard_at, clock.wall_s()

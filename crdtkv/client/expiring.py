@@ -13,7 +13,6 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 from crdtkv.features import NEEDS_CLUSTER_VERSION
-from crdtkv.runtime import clock
 
 
 class Expiring:
@@ -97,4 +96,5 @@ async def _expiry_of(ref: ValueRef, consistency: Level, timeout: float | None) -
     """Read the expiry of a key."""
     now_ms, end_ms, cutoff_ms = await ref.query("expiry", (), consistency, timeout)
     # Before cluster version 3 the client evaluates the query, without a time.
-    return _Expiry(now_ms / 1000 or clock.wall_s(), end_ms and end_ms / 1000, cutoff_ms and cutoff_ms / 1000)
+    now_s = now_ms / 1000 or ref.scope.executor.host.cluster_clock.now_s()
+    return _Expiry(now_s, end_ms and end_ms / 1000, cutoff_ms and cutoff_ms / 1000)

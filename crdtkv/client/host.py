@@ -12,6 +12,7 @@ from contextlib import suppress
 from random import SystemRandom
 from typing import Any, Final, Protocol
 
+from crdtkv.client.cluster_clock import ClusterClock
 from crdtkv.client.connection import Connection
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.client_core import ClientCore
@@ -81,6 +82,7 @@ class ClientHost:
         self._certificates = certificates
         self._loop = asyncio.get_running_loop()
         self.core = ClientCore(SystemRandom())
+        self.cluster_clock = ClusterClock()
         self.on_failover: Callable[[str, str], None] | None = None
         #: Called with each call, and the future of its result.
         self.on_begin: Callable[[Call, asyncio.Future[Any]], None] | None = None

@@ -4,20 +4,55 @@ The gateway, backups, imports and commands send requests that applications canno
 method would become a released name. Outside `client` and `sync`, nothing uses a private attribute of the client.
 """
 
+import logging
 from typing import Any
 
+from crdtkv.client.admin import Admin
 from crdtkv.client.bucket import Bucket
+from crdtkv.client.cluster_clock import ClusterClock
 from crdtkv.client.codecs import V
 from crdtkv.client.conditional import ConditionalValue
 from crdtkv.client.handles import Handle
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.value_ref import BucketScope, ValueRef
+from crdtkv.errors import Forbidden, NoNodeReachable
 from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.runtime.clock import wall_s
+
+_STATUS_TIMEOUT_S = 2.0
+_TOLERANCE_S = 0.25
+
+log = logging.getLogger("crdtkv.client")
 
 
 def executor_of(client: Bucket[Any]) -> RequestExecutor:
     """Return what sends the requests of a client, and has its view of the cluster."""
     return client._scope.executor
+
+
+async def clock_of(client: Bucket[Any]) -> ClusterClock:
+    """Return the clock with the nodes' time. Only nodes before release 0.6.0 are asked for it, once, by their status.
+
+    Raises:
+        NoNodeReachable, Overloaded: such nodes do not answer.
+    """
+    executor = executor_of(client)
+    clock, asked_s = executor.host.cluster_clock, wall_s()
+    if clock.is_known:
+        return clock
+    try:
+        statuses = await Admin(executor).status(_STATUS_TIMEOUT_S)
+    except Forbidden:
+        log.warning("using this machine's clock for expiries: nodes before 0.6.0 do not tell this user their time")
+        return clock
+    if not any(statuses.values()):
+        raise NoNodeReachable("no node answers")
+    for node, status in statuses.items():
+        if status and status.get("wall_ms"):
+            told_s = (status["wall_ms"] + status.get("clock_correction_ms", 0)) / 1000
+            # The answer has waited for the slowest node, so a clock that agrees with it is more exact.
+            clock.heard(node, wall_s() if asked_s - _TOLERANCE_S <= told_s <= wall_s() else told_s, is_sure=False)
+    return clock
 
 
 def scope_of(bucket: Bucket[Any]) -> BucketScope:

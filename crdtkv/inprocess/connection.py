@@ -66,6 +66,7 @@ class Connection:
 
     def _opened(self, number: int, hello: Hello) -> None:
         self._at_client = number
+        self._host.cluster_clock.follow(self._driver.wall_s)
         self._host.step([LinkUp(self._link, hello, self._driver.ahead_s)])
 
     def _lost(self) -> None:

@@ -45,7 +45,11 @@ class Driver:
 
     def now(self) -> Now:
         """Read the clocks."""
-        return Now(clock.monotonic_s() + self.ahead_s, int((clock.wall_s() + self.ahead_s) * 1000), 0.0, slept_s())
+        return Now(clock.monotonic_s() + self.ahead_s, int(self.wall_s() * 1000), 0.0, slept_s())
+
+    def wall_s(self) -> float:
+        """Return the Unix time of the cluster."""
+        return clock.wall_s() + self.ahead_s
 
     def run(self, act: Callable[..., T], *arguments: Any) -> T:
         """Call a function under the lock, then make the steps for all events that follow from it."""

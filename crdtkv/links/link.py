@@ -5,7 +5,8 @@ black hole is detected as reliably as a reset. Nodes send each other one every h
 two seconds. A node may have thousands of clients, so their links carry one every 2.5 seconds, and a client may be
 silent for ten. A client counts a node's two seconds from the first message that it has sent since it last heard from
 the node, and the node follows whatever it receives with a message within half a second: an answer, or else a heartbeat.
-Clients before wire version 3 count all silence, and get as many heartbeats as nodes.
+Clients before wire version 3 count all silence, and get as many heartbeats as nodes. Later ones get the first
+right after the handshake, and the node's time in each.
 
 No queue is unbounded. Before the handshake a frame has at most 4 KiB. While a client does not read its answers, its
 requests are not read either (they wait in its own socket). Large messages for which a link has no room are dropped, and
@@ -42,6 +43,8 @@ HEARTBEAT_SLOT_S = 1 / 32
 DEAD_AFTER_S = 2.0
 #: From this wire version on, a client expects to hear from a node only after it has sent something.
 PATIENT_CLIENTS_FROM = 3
+#: From this wire version on, a client accepts a heartbeat with the time.
+TIMED_BEATS_FROM = 3
 #: A client process may be busy for longer, and nothing on the node waits for its messages.
 CLIENT_DEAD_AFTER_S = 10.0
 HANDSHAKE_S = 5.0
@@ -100,13 +103,19 @@ class Link(asyncio.Protocol):
         epoch: Callable[[], int],
         room: Room | None = None,
         opened: Callable[["Link"], None] | None = None,
+        agreed_time: Callable[[], tuple[int, bool]] | None = None,
     ) -> None:
-        """Prepare; `opened` is called when the connection is established, with TLS after its handshake."""
+        """Prepare; `opened` is called when the connection is established, with TLS after its handshake.
+
+        `agreed_time` returns what a node adds to a `Beat` for a client.
+        """
+        self._agreed_time = agreed_time
         self._user = user
         self._opened = opened
         self._own_hello = own_hello
         self._epoch = epoch
-        #: The epoch of the last heartbeat of the other side.
+        #: The last heartbeat of the other side, and its epoch.
+        self.peer_beat = Beat(0)
         self.peer_epoch = 0
         self._shared_room = room or Room()
         self._held_bytes = 0
@@ -186,7 +195,7 @@ class Link(asyncio.Protocol):
                     frame = self._greeting(frame, frame_version(payload))
                 elif frame.messages and type(frame.messages[0]) is Beat:
                     self._learn_clock(frame.messages[0].clock_ms)
-                    self.peer_epoch = frame.epoch
+                    self.peer_beat, self.peer_epoch = frame.messages[0], frame.epoch
                     self._user.beat(self)
                     continue
                 if self.is_open and (frame.messages or frame.skipped):
@@ -356,6 +365,9 @@ class Link(asyncio.Protocol):
         self._user.greeted(self, hello)
         self.hello = hello
         self._splitter.limit_bytes = MAX_FRAME_BYTES
+        beat = self._own_beat()
+        if beat.time_ms is not None:
+            self.send([beat])
         return frame._replace(messages=messages)
 
     def _refuse_version(self, mismatch: VersionMismatch) -> None:
@@ -405,9 +417,16 @@ class Link(asyncio.Protocol):
             self.close("the peer is reading too slowly")
         else:
             if self.hello is not None and (now >= self._beat_again_at or self._owes_beat()):
-                self.send([Beat(int(now * 1000))])
+                self.send([self._own_beat()])
                 self._beat_again_at, self._beat_epoch = now + CLIENT_HEARTBEAT_S - HEARTBEAT_S / 2, self._epoch()
             self._beat_soon(now)
+
+    def _own_beat(self) -> Beat:
+        clock_ms = int(clock.monotonic_s() * 1000)
+        if self._agreed_time is None or not self._is_with_client or self._version < TIMED_BEATS_FROM:
+            return Beat(clock_ms)
+        time_ms, is_sure = self._agreed_time()
+        return Beat(clock_ms, time_ms, is_sure)
 
     def _owes_beat(self) -> bool:
         """Return whether the other side needs a heartbeat before the next regular one of a client's link."""

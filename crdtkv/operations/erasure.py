@@ -18,6 +18,7 @@ from crdtkv.admin.lag import comparisons_left
 from crdtkv.admin.node_status import ErasureResult, NodeStatus, parsed
 from crdtkv.client.admin import Documents
 from crdtkv.client.client import Client
+from crdtkv.client.internal import clock_of
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError, InvalidRequest, Overloaded
 from crdtkv.operations.survey import LOOK_EVERY_S, check_configured, connected, in_each
@@ -57,7 +58,7 @@ class Erasing:
         async with connected(config, config.datacenters) as self._clients:
             statuses = await self._statuses()
             check_configured(config, statuses.values())
-            began_ms = _time_of(statuses)
+            began_ms = await self._now_ms()
             ahead_ms = began_ms - int(1000 * time.time())
             for datacenter in config.datacenters.keys() - self._clients.keys():
                 self._absent.update(node.name for node in config.datacenters[datacenter].nodes)
@@ -88,8 +89,11 @@ class Erasing:
         """Erase in an embedded store."""
         self._clients = {"": client}
         await self._wait_for(_unfinished_removals)
-        await self._remove_leftovers(_time_of(await self._statuses()))
+        await self._remove_leftovers(await self._now_ms())
         await self._rewrite_stores()
+
+    async def _now_ms(self) -> int:
+        return max([round(1000 * (await clock_of(client)).now_s()) for client in self._clients.values()])
 
     async def _spread_deletes(self) -> None:
         self._tell("waiting until every replica has the deletes")
@@ -193,11 +197,6 @@ class Erasing:
                 self._restarted.add(name)
             self._uptimes_s[name] = node.uptime_s
         return answers
-
-
-def _time_of(statuses: dict[str, NodeStatus]) -> int:
-    """Return the latest agreed time of any node."""
-    return max([0, *((node.wall_ms or 0) + node.clock_correction_ms for node in statuses.values())])
 
 
 def _epochs(statuses: dict[str, NodeStatus]) -> dict[str, int]:

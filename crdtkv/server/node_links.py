@@ -25,6 +25,7 @@ from crdtkv.server.client_links import ClientLinks
 from crdtkv.server.intake import Intake
 from crdtkv.server.link_log import LinkLog
 from crdtkv.server.open_files import places_for_clients
+from crdtkv.server.stepper import clock
 from crdtkv.server.tls_accepting import TlsAccepting
 from crdtkv.wire.codec import Frame
 from crdtkv.wire.messages import GoAway, Hello, Message
@@ -260,9 +261,15 @@ class NodeLinks:
         """Return what makes the protocol of each connection that is accepted."""
 
         def make_link() -> Link:
-            return Link(self, self._hello, self._epoch, self._room, self._clients.accepted)
+            return Link(self, self._hello, self._epoch, self._room, self._clients.accepted, self._agreed_time)
 
         return make_link if self._certificates is None else TlsAccepting(self._certificates, make_link)
+
+    def _agreed_time(self) -> tuple[int, bool]:
+        """Carry the time of the last step forward: the wall clock may have jumped since."""
+        step, now = self.core.parts.kernel.step, clock()
+        since_s = now.monotonic_s + now.slept_s - step.now.monotonic_s - step.now.slept_s
+        return max(0, step.now.wall_ms + round(1000 * since_s)), not step.time.is_pending
 
     def _epoch(self) -> int:
         return self.core.topology.epoch

@@ -16,7 +16,6 @@ from crdtkv.client.for_each import for_each
 from crdtkv.errors import (
     ConfigError,
     CrdtkvError,
-    Forbidden,
     InsufficientStorage,
     NoNodeReachable,
     Overloaded,
@@ -24,7 +23,6 @@ from crdtkv.errors import (
     Unavailable,
     WriteTimeout,
 )
-from crdtkv.transfer import cluster_time
 from crdtkv.transfer.record_writer import write_record
 from crdtkv.transfer.records import Line, Record
 from crdtkv.transfer.tally import Tally
@@ -63,15 +61,6 @@ class Retries:
                     raise
             await asyncio.sleep(pause_s)
             pause_s = min(1.0, pause_s * 2)
-
-
-async def cluster_ahead_s(client: Client, bucket: str, warn: Callable[[str], None]) -> float:
-    """Return the argument of `cluster_time.following`, after waiting out an outage as the writes do."""
-    try:
-        return await Retries().run(lambda: cluster_time.measure_s(client.bucket(bucket)))
-    except Forbidden:
-        warn("using this machine's clock for expiries: reading the nodes' time needs `read` on the whole bucket")
-        return 0.0
 
 
 class Import:

@@ -139,9 +139,14 @@ class ReadsVersion(NamedTuple):
 
 
 class Beat(NamedTuple):
-    """Heartbeat of a link, with the sender's monotonic clock, as in `Hello`."""
+    """Heartbeat of a link, with the sender's monotonic clock, as in `Hello`.
+
+    To a client that reads wire version 3, a node adds its agreed Unix time. It `is_sure` unless it awaits a witness.
+    """
 
     clock_ms: int
+    time_ms: int | None = None
+    is_sure: bool | None = None
 
 
 class GoAway(NamedTuple):

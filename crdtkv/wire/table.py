@@ -147,7 +147,7 @@ CAN_WAIT: Final = 1 << 13
 class Row(NamedTuple):
     """One message. Without `size` it is small; `keys` lists the identities of the stored entries that it uses.
 
-    The last `newer` fields came with cluster version 4. Older nodes reject them, so they are left out when unused.
+    The last `newer` fields came after release 0.3.0, which rejects them, so they are left out when unused.
     """
 
     number: int
@@ -164,7 +164,7 @@ TABLE: Final[dict[str, list[Row]]] = {
     "Links": [
         Row(1, Hello, FROM_CLIENT | TO_CLIENT | LOCAL, NOTICE),
         Row(75, ReadsVersion, FROM_CLIENT | TO_CLIENT | LOCAL, NOTICE),
-        Row(17, Beat, FROM_CLIENT | TO_CLIENT | LOCAL, NOTICE),
+        Row(17, Beat, FROM_CLIENT | TO_CLIENT | LOCAL, NOTICE, newer=2),
         Row(18, GoAway, TO_CLIENT, NOTICE),
         Row(68, SpreadReads, TO_CLIENT, NOTICE),
         Row(73, Traced, FROM_CLIENT, NOTICE),

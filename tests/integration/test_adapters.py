@@ -3,7 +3,6 @@
 import asyncio
 import pickle
 import time
-import types
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -13,7 +12,7 @@ from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
 import crdtkv.cachelib
 import crdtkv.django
 import crdtkv.starsessions
-from crdtkv.adapters import pickled_cache, shared_clients
+from crdtkv.adapters import shared_clients
 from crdtkv.adapters.shared_clients import shared_client
 from crdtkv.features import features_of
 from crdtkv.version import CLUSTER_VERSION
@@ -90,13 +89,13 @@ async def test_a_cache_that_is_not_atomic_shares_its_values_with_one_that_is(dja
 
 
 @pytest.mark.parametrize("has_conditions", [True, pytest.param(False, marks=pytest.mark.interpreted)])
-async def test_increments_keep_the_expiry_and_do_not_accumulate_clock_skew(
+async def test_increments_keep_the_expiry_whatever_the_clock_of_the_application(
     django, flask, eu, monkeypatch, has_conditions
 ):
     async def hours_left(key):
         return round(((await eu.lww().entry(key)).expires_at_s - time.time()) / 3600)
 
-    monkeypatch.setattr(pickled_cache, "clock", types.SimpleNamespace(wall_s=lambda: time.time() - 1200))
+    monkeypatch.setattr("crdtkv.runtime.clock.wall_s", lambda: time.time() - 7200)
     if not has_conditions:
         monkeypatch.setattr(features_of(CLUSTER_VERSION), "conditional_writes", False)
     flask.delete("new quota")

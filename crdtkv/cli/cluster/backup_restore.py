@@ -5,7 +5,6 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from statistics import median_low
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
@@ -25,6 +24,7 @@ from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say
 from crdtkv.cli.session import cluster_of
 from crdtkv.client.client import Client
+from crdtkv.client.internal import clock_of
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
@@ -81,8 +81,8 @@ def restore(
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
-    ahead_s = _run(cluster, datacenters, _cluster_ahead_s)
-    with cluster_time.following(ahead_s), opened(places, name, cache, allow_incomplete, at, selected) as backup:
+    clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
+    with cluster_time.following(clock), opened(places, name, cache, allow_incomplete, at, selected) as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
         find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
         outdated = _run(cluster, datacenters, find_outdated)
@@ -189,16 +189,6 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
     return available
 
 
-async def _cluster_ahead_s(clients: dict[str, Client]) -> float:
-    """Return how far the nodes' time is ahead, from their status: a bucket that awaits a restore refuses queries."""
-    asked_s = time.time()
-    nodes = [node for _, _, node in answering(await statuses_of(clients))]
-    if not nodes:
-        raise NoNodeReachable("no node answers")
-    readings_ms = [node.wall_ms + node.clock_correction_ms for node in nodes if node.wall_ms]
-    return cluster_time.difference_s(median_low(readings_ms or [0]), asked_s)
-
-
 async def _outdated(
     backup: "Backup", selected: list[str], prefix: bytes, clients: dict[str, Client]
 ) -> dict[str, Outdated]:
@@ -246,6 +236,7 @@ def _run(cluster: ClusterConfig, datacenters: list[str], act: Callable[[dict[str
         async with connected(cluster, datacenters) as clients:
             if lost := [name for name in datacenters if name not in clients]:
                 raise NoNodeReachable(f"no node of {', '.join(lost)} answers")
-            return await act(clients)
+            with cluster_time.following(await clock_of(clients[datacenters[0]])):
+                return await act(clients)
 
     return asyncio.run(run())

@@ -19,10 +19,10 @@ from crdtkv.cli.output import as_json, complain, shown, table
 from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
+from crdtkv.client.internal import clock_of
 from crdtkv.errors import InvalidRequest, UnknownBucket
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.transfer import cluster_time
-from crdtkv.transfer.importing import cluster_ahead_s
 from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
@@ -86,8 +86,8 @@ def undelete(
         return with_client(config, dc, "LOCAL_QUORUM", _TIMEOUT_S, act)
 
     target = with_client(config, dc, None, _TIMEOUT_S, described)  # before a long download
-    ahead_s = with_client(config, dc, None, _TIMEOUT_S, lambda client: cluster_ahead_s(client, bucket, complain))
-    with cluster_time.following(ahead_s), opened(places, name, cache, allow_incomplete, at, [bucket]) as backup:
+    clock = with_client(config, dc, None, _TIMEOUT_S, clock_of)
+    with cluster_time.following(clock), opened(places, name, cache, allow_incomplete, at, [bucket]) as backup:
         if not allow_relocation and (saved := backup.buckets.get(bucket)):
             check_confined(bucket, saved, target, cluster.datacenters)
         plan, tally = run(backup, is_dry=True)

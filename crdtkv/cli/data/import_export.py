@@ -21,12 +21,13 @@ from crdtkv.cli.output import EXIT_INTERRUPTED, EXIT_NO, complain, escaped
 from crdtkv.cli.session import cluster_of, is_embedded, with_client
 from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.client import Client
+from crdtkv.client.internal import clock_of
 from crdtkv.config.model import LimitsConfig
 from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import ADDRESS_PATTERN, DEFAULT_BUCKET
 from crdtkv.transfer import cluster_time
 from crdtkv.transfer.exporting import export_bucket
-from crdtkv.transfer.importing import Import, cluster_ahead_s, longest_record
+from crdtkv.transfer.importing import Import, longest_record
 from crdtkv.transfer.record_file import FileFormat, RecordFile, opened
 from crdtkv.transfer.table_input import Table
 from crdtkv.transfer.tally import Tally
@@ -114,7 +115,7 @@ def import_(
         async def act(client: Client) -> tuple[Tally, Exception | None]:
             _require_bucket(client, bucket)
             with (
-                cluster_time.following(await cluster_ahead_s(client, bucket, complain)),
+                cluster_time.following(await clock_of(client)),
                 progress_bar("comparing" if dry_run else "importing", source.count) as progress,
             ):
                 tally = Tally(progress)

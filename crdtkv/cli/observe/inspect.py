@@ -7,7 +7,6 @@ the bytes (causal context, siblings) are printed once per digest.
 
 import asyncio
 import datetime as dt
-import time
 from typing import Any, NamedTuple
 
 import typer
@@ -21,6 +20,7 @@ from crdtkv.cli.session import cluster_of
 from crdtkv.cli.showing import FLAGS, cell_of, document_of
 from crdtkv.client.client import Held
 from crdtkv.client.entry import ValueEntry
+from crdtkv.client.internal import clock_of
 from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import TYPES, type_named
@@ -38,13 +38,14 @@ _COLUMNS = ("datacenter", "node", "role", "value", "tombstone", "expires", "byte
 
 
 class Holding(NamedTuple):
-    """The entry of a key on one node; `held` is None if the node does not answer."""
+    """The entry of a key on one node; `held` is None if the node does not answer. `at_s` is the nodes' time."""
 
     datacenter: str
     node: str
     is_home: bool
     is_learner: bool
     held: Held | None
+    at_s: float = 0.0
 
     @property
     def encoded(self) -> bytes | None:
@@ -86,8 +87,8 @@ def inspect(
         type_named(type_tag)
     identities = {one: identity_of(bucket, one, key) for one in ("register", *TYPES)}
     found = asyncio.run(_ask_everybody(with_live_buckets(cluster_of(config)), identities))
-    stored = [(one, row.encoded) for one, rows in found.items() for row in rows if row.encoded is not None]
-    live = dict.fromkeys(one for one, encoded in stored if _as_of_now(encoded, identities[one])[0].exists)
+    stored = [(one, row) for one, rows in found.items() for row in rows if row.encoded is not None]
+    live = dict.fromkeys(one for one, row in stored if _as_of_now(row, identities[one])[0].exists)
     chosen = type_tag or next(iter(live or dict(stored)), "register")
     if live.keys() - {chosen}:
         complain(f"{shown(key)} exists as {' and as '.join(live)}; this is the {chosen}: choose another with --type")
@@ -138,26 +139,28 @@ async def _ask(config: ClusterConfig, datacenter: str, identities: dict[str, byt
     """
     ring = HashRing(config.first_topology(datacenter))
     silence: dict[str, Held | None] = dict.fromkeys(node.name for node in config.datacenters[datacenter].nodes)
-    answers = [silence] * len(identities)
+    answers, at_s = [silence] * len(identities), 0.0
     try:
         async with connect_to(config, datacenter, timeout=_CONNECT_S) as client:
-            ring = HashRing(client.topology)
+            ring, at_s = HashRing(client.topology), (await clock_of(client)).now_s()
             answers = await asyncio.gather(*map(client.inspect, identities.values()))
     except NoNodeReachable:
         pass
     return {
-        type_tag: _holdings(config, ring, identity, told)
+        type_tag: _holdings(config, ring, identity, told, at_s)
         for (type_tag, identity), told in zip(identities.items(), answers, strict=True)
     }
 
 
-def _holdings(config: ClusterConfig, ring: HashRing, identity: bytes, told: dict[str, Held | None]) -> list[Holding]:
+def _holdings(
+    config: ClusterConfig, ring: HashRing, identity: bytes, told: dict[str, Held | None], at_s: float
+) -> list[Holding]:
     datacenter, learners = ring.topology.datacenter, ring.learners
     placement = config.placements.get(parse_identity(identity).bucket, EVERYWHERE)
     homes: tuple[str, ...] = ()
     if placement.includes(datacenter):
         homes = ring.replicas_of(partition_at(identity, ring.partitions), placement.replication_factor)
-    return [Holding(datacenter, name, name in homes, name in learners, held) for name, held in told.items()]
+    return [Holding(datacenter, name, name in homes, name in learners, held, at_s) for name, held in told.items()]
 
 
 def _cells(row: Holding, identity: bytes) -> list[object]:
@@ -165,7 +168,7 @@ def _cells(row: Holding, identity: bytes) -> list[object]:
         return [*row[:2], row.role if row.is_home else "?", "no answer", *[None] * 4]
     if row.encoded is None:
         return [*row[:2], row.role, "nothing", *[None] * 4]
-    seen, expires_at_s = _as_of_now(row.encoded, identity)
+    seen, expires_at_s = _as_of_now(row, identity)
     is_tombstone = Entry.from_bytes(row.encoded).is_tombstone
     type_tag = parse_identity(identity).type_tag
     value = "deleted" if is_tombstone else "expired"
@@ -197,7 +200,7 @@ def _document(row: Holding, identity: bytes) -> dict[str, Any]:
     if row.encoded is None:
         return document
     entry = Entry.from_bytes(row.encoded)
-    seen, expires_at_s = _as_of_now(row.encoded, identity)
+    seen, expires_at_s = _as_of_now(row, identity)
     return {
         **document,
         "exists": seen.exists,
@@ -211,11 +214,12 @@ def _document(row: Holding, identity: bytes) -> dict[str, Any]:
     }
 
 
-def _as_of_now(encoded: bytes, identity: bytes) -> tuple[ValueEntry[Any], float | None]:
+def _as_of_now(row: Holding, identity: bytes) -> tuple[ValueEntry[Any], float | None]:
     """Return what a reader would see of an entry now, and when all of it has expired, if it does."""
-    entry = Entry.from_bytes(encoded)
+    assert row.encoded is not None
+    entry = Entry.from_bytes(row.encoded)
     expires_at = entry.expires_at
-    now = entry.at(from_wall_ms(int(time.time() * 1000)))
+    now = entry.at(from_wall_ms(int(row.at_s * 1000)))
     return ValueEntry(identity, now, now.state), wall_ms_of(expires_at) / 1000 if expires_at else None
 
 

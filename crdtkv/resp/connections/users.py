@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from crdtkv.client.client import Client
+from crdtkv.client.internal import clock_of
 from crdtkv.errors import ConfigError, Forbidden
 from crdtkv.resp.connections.commands import Commands
 from crdtkv.resp.families.introspection import Figures
@@ -107,6 +108,11 @@ class Users:
             async with self._connecting:
                 if user not in self._clients:
                     client = await self._connect(None if user == DEFAULT_USER else user)
+                    try:
+                        await clock_of(client)
+                    except BaseException:
+                        await client.close()
+                        raise
                     self._clients[user] = (
                         client,
                         Commands(client, self._buckets, self.figures, self.channels, self.scripts),

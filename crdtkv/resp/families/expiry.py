@@ -44,7 +44,7 @@ class Expiry:
         if flags >= {b"GT", b"LT"}:
             raise InvalidRequest("GT and LT options at the same time are not compatible")
         number = integer(arguments[1])
-        await _ttl_s(self._keyspace, key, unit, number)
+        _ttl_s(self._keyspace, unit, number)
         types = await self._keyspace.types_of(key)
         if not types:
             return 0
@@ -53,7 +53,7 @@ class Expiry:
             end, guard = await self._end(unit, types[0], key)
             if not _allows(flags, end, number, UNITS[unit][1]):
                 return 0
-        exists = await expire(self._keyspace, key, types, await _ttl_s(self._keyspace, key, unit, number), guard)
+        exists = await expire(self._keyspace, key, types, _ttl_s(self._keyspace, unit, number), guard)
         if await self._keyspace.has_become_string(key, types):
             await self._expire(unit, arguments)
         return int(exists)
@@ -116,17 +116,15 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
     return had_one
 
 
-async def positive_ttl_s(keyspace: Keyspace, key: bytes, unit: bytes, argument: bytes) -> float:
+def positive_ttl_s(keyspace: Keyspace, unit: bytes, argument: bytes) -> float:
     """Return the seconds from now that an option of `SET` names; they are negative for a time in the past."""
     if integer(argument) <= 0:
         raise InCommand("invalid expire time in")
-    return await _ttl_s(keyspace, key, unit, integer(argument))
+    return _ttl_s(keyspace, unit, integer(argument))
 
 
-async def _ttl_s(keyspace: Keyspace, key: bytes, unit: bytes, number: int) -> float:
+def _ttl_s(keyspace: Keyspace, unit: bytes, number: int) -> float:
     per_second, is_absolute = UNITS[unit]
-    if is_absolute:
-        await keyspace.check_clock(key)
     ttl_s = number / per_second - (keyspace.now_ms / 1000 if is_absolute else 0)
     if not -(2**63) <= number * 1000 // per_second + (0 if is_absolute else keyspace.now_ms) < 2**63:
         raise InCommand("invalid expire time in")

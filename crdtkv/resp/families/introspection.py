@@ -107,8 +107,7 @@ class Introspection:
         return len(keys)
 
     async def _time(self, _: Arguments) -> Reply:
-        await self._keys.check_clock(b"")
-        return [b"%d" % part for part in divmod(self._keys.clock.now_us, 1_000_000)]
+        return [b"%d" % part for part in divmod(round(1e6 * self._keys.clock.now_s()), 1_000_000)]
 
 
 async def describe_commands(table: Table, arguments: Arguments) -> Reply:

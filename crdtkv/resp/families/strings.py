@@ -72,7 +72,7 @@ class Strings:
     async def _set(self, arguments: Arguments) -> Reply:
         key, encoded = arguments[0], stored(arguments[1])
         flags, duration = _options(arguments[2:], (b"NX", b"XX", b"GET", b"KEEPTTL"))
-        ttl_s = None if duration is None else await positive_ttl_s(self._keyspace, key, *duration)
+        ttl_s = None if duration is None else positive_ttl_s(self._keyspace, *duration)
         has_ended = ttl_s is not None and ttl_s <= 0
         if not flags and not has_ended:
             await self._keyspace.put(key, encoded, ttl_s)
@@ -147,7 +147,7 @@ class Strings:
         if value is None:
             return None
         first = next(iter(found))
-        ttl_s = None if duration is None else await positive_ttl_s(self._keyspace, key, *duration)
+        ttl_s = None if duration is None else positive_ttl_s(self._keyspace, *duration)
         if ttl_s is not None and ttl_s <= 0:
             return await self._getdel(arguments)
         # An increment of a counter has the same effect before and after a change of its expiry. A guard does not

@@ -87,7 +87,6 @@ class Scripts:
             return reply
 
         if not key:
-            await keys.check_clock(key)
             return await run(Draft(keys.no_snapshot()))
         if job.is_read_only:
             return await run(Draft(await keys.snapshot(key, False)))

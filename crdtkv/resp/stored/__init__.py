@@ -5,6 +5,5 @@ precedence, trails       and which of those count
 keyspace                 one name for the values of all types, in two forms:
 stored_keys, draft       on the cluster, and one key in memory
 atomic, steps, turns     read, compute, write: the commit of a draft, its operations, and its retries
-cluster_clock            the time of the nodes
 groups, contended        one commit for the commands that wait for a key; when those on a collection share it
 """

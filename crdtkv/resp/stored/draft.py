@@ -176,9 +176,6 @@ class Draft(Keyspace):
         """Make the string a number, by an increment that adds up with those of other data centers."""
         self.apply(Effect("register", [ADD, text], KEPT))
 
-    async def check_clock(self, key: bytes) -> None:
-        """Do nothing: the snapshot has the time."""
-
     async def states(self, key: bytes, types: Sequence[str]) -> dict[str, Any]:
         """See `Keyspace`."""
         return {tag: self.entries[tag].state for tag in await self.types_of(key) if tag in types}

@@ -85,10 +85,6 @@ class Keyspace(ABC):
         """The Unix time of the cluster, as far as the gateway knows it."""
 
     @abstractmethod
-    async def check_clock(self, key: bytes) -> None:
-        """Bring `now_ms` up to date, from the replicas of the command's key, which is empty if it has none."""
-
-    @abstractmethod
     async def states(self, key: bytes, types: Sequence[str]) -> dict[str, Any]:
         """Return the values that a key has among some types, by type, in the order of `TYPES`. It reads them whole."""
 

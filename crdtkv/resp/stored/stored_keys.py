@@ -28,7 +28,6 @@ from crdtkv.features import Features
 from crdtkv.quorum.level import LOCAL_QUORUM, ONE, ConsistencyLevel
 from crdtkv.resp.protocol.numbers import sum_of
 from crdtkv.resp.stored.atomic import APART_MS, atomically
-from crdtkv.resp.stored.cluster_clock import ClusterClock
 from crdtkv.resp.stored.contended import in_turn
 from crdtkv.resp.stored.draft import Draft, Snapshot
 from crdtkv.resp.stored.groups import Groups, Member
@@ -70,7 +69,7 @@ class StoredKeys(Keyspace):
         self._executor = self.scope.executor
         self._turns = Turns()
         self.groups = Groups()
-        self.clock = ClusterClock()
+        self.clock = self._executor.host.cluster_clock
         self._told: TopologyReply | None = None
         self._decider: str | None = None
 
@@ -94,8 +93,8 @@ class StoredKeys(Keyspace):
 
     @property
     def now_ms(self) -> int:
-        """The time of the node that has last told it."""
-        return self.clock.now_us // 1000
+        """The time of the nodes."""
+        return round(1000 * self.clock.now_s())
 
     @property
     def entry_bytes(self) -> int:
@@ -132,16 +131,7 @@ class StoredKeys(Keyspace):
         if not has_all_types and not found:
             more, found = await self._read(key, others(*STRINGS))
             entries |= more
-        await self.check_clock(key)
         return self.no_snapshot()._replace(key=key, entries=entries, siblings=siblings, register=register)
-
-    async def check_clock(self, key: bytes) -> None:
-        """See `Keyspace`. A user who may only write cannot ask."""
-        if not key:
-            await self.clock.try_reading(lambda: self.ask("register", b"any", "expiry"))
-        elif self.clock.is_stale:
-            with contextlib.suppress(Forbidden):
-                await self.ask("register", key, "expiry")
 
     def no_snapshot(self) -> Snapshot:
         """Return the snapshot of a draft without a key."""
@@ -181,10 +171,7 @@ class StoredKeys(Keyspace):
     async def ask(self, type_tag: str, key: bytes, kind: str, *arguments: object) -> Any:
         """See `Keyspace`."""
         level = self.level(type_tag) if kind == "expiry" else None
-        found = await self.scope.ref(type_tag, key).query(kind, arguments, level, None)
-        if kind == "expiry":
-            self.clock.set(found[0])
-        return found
+        return await self.scope.ref(type_tag, key).query(kind, arguments, level, None)
 
     async def write(
         self, type_tag: str, key: bytes, step: Step, guard: Guard = None, ttl_s: float | None = None

@@ -11,7 +11,7 @@ from typing import Any, Final
 from crdtkv.errors import ProtocolError
 from crdtkv.version import VERSION
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, TopologyReply
-from crdtkv.wire.messages import WIRE_VERSION, Message
+from crdtkv.wire.messages import WIRE_VERSION, Beat, Message
 
 #: Passed to the codec in place of a wire version: version 1, with only the fields that a 0.1.0 client knows.
 LEGACY_CLIENT: Final = 0
@@ -44,6 +44,8 @@ class VersionMismatch(ProtocolError):
 
 def legacy_fields(message: Message) -> list[Any]:
     """Return the fields of a reply as a 0.1.0 client expects them."""
+    if isinstance(message, Beat):
+        return [message.clock_ms]
     if isinstance(message, MutateReply):
         return [message.id, message.timestamp, message.actor, message.counter]
     if isinstance(message, ErrorReply):

@@ -6,6 +6,7 @@ from itertools import count
 from types import SimpleNamespace
 
 from crdtkv.client.bucket import Bucket
+from crdtkv.client.cluster_clock import ClusterClock
 from crdtkv.client.core.conditional import ConditionalWrite, Decided
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.value_ref import BucketScope
@@ -41,6 +42,8 @@ class Gateway:
         self.default, self.observations = "LOCAL_QUORUM", Observations()
         self.view = SimpleNamespace(name="eu", cluster_version=5, features=features_of(5), entry_bytes=2**20, told=None)
         self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
+        self.cluster_clock = ClusterClock()
+        self.cluster_clock.follow(lambda: self.cluster._now(f"{self.view.name}-1").wall_ms / 1000)
         #: A command that runs before the next write.
         self.before_write = None
         self.gate = Gate()

@@ -100,7 +100,7 @@ def test_more_small_messages_than_a_frame_may_hold_are_several_frames() -> None:
         st.builds(ReplicaEntry, st.integers(0, 2**64 - 1), st.none() | st.binary(max_size=99))
         | st.builds(EntriesReply, st.integers(0, 99), st.lists(st.none() | st.binary(max_size=99)))
         | st.builds(ReplicaWritten, st.lists(st.integers(0, 2**64 - 1)))
-        | st.builds(Beat, st.integers(0, 2**64 - 1)),
+        | st.builds(Beat, st.integers(0, 2**64 - 1), st.none() | st.integers(0, 2**64 - 1)),
         max_size=20,
     )
 )
