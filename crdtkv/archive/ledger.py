@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import BaseModel, Field
 
+from crdtkv.archive.identity import Identity
 from crdtkv.config.model import Name
 
 #: Beyond so many gaps of one kind, the oldest ones are joined.
@@ -86,8 +87,13 @@ class Ledger(BaseModel):
     cluster: Name
     datacenter: Name | None = None
     run: str = ""
-    #: When that archiver last wrote it, by its own clock.
+    #: When that archiver last wrote it.
     written_ms: int = 0
+    #: The one cluster that it has followed since `identified_ms`. If it `is_inherited` from release 0.5.0, it may have
+    #: followed others before.
+    identity: Identity = Identity()
+    identified_ms: int = 0
+    is_inherited: bool = False
     #: Every write before this time is in the archive, or in one of the losses.
     until_ms: int = 0
     #: The time of the last reports, and of the last ones to which every data center has contributed.
@@ -107,7 +113,7 @@ class Ledger(BaseModel):
 
     @property
     def name(self) -> str:
-        """The name at the destination and on the nodes."""
+        """The name for people, and on the nodes."""
         return f"{self.cluster}.{self.datacenter}" if self.datacenter else self.cluster
 
     @property
@@ -133,6 +139,17 @@ class Ledger(BaseModel):
         """The nodes whose writes from before the last loss a backup of the archive's data center may lack."""
         elsewhere = {node: one for node, one in self.sources.items() if self.datacenter not in (None, one.datacenter)}
         return [node for node, one in elsewhere.items() if one.replicated_ms <= self.lost_until_ms]
+
+    def identify(self, identity: Identity, now_ms: int) -> None:
+        """Note the present disks and addresses of its cluster. Without a loss, it cannot have changed clusters."""
+        if not self.identity.disks:
+            self.is_inherited = bool(self.sources)
+            self.identified_ms = self.lost_until_ms if self.is_inherited else now_ms
+        self.identity |= identity
+
+    def may_follow(self, identity: Identity, at_ms: int) -> bool:
+        """Return whether it may have been the archive of a cluster at a time."""
+        return self.identity.matches(identity) or (self.is_inherited and at_ms <= self.identified_ms)
 
     def receivers_in(self, datacenter: str) -> tuple[str, str]:
         """Return the receivers whose messages are archived from the stream of a data center; "" stands for all."""

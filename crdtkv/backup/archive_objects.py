@@ -6,6 +6,8 @@
 | `archives/ARCHIVE.json.gz` | the ledger, which counts the segments; replaced after each of them |
 | `archives/ARCHIVE.floor` | the time before which changes may have been pruned; written before they are |
 
+`ARCHIVE` is `CLUSTER` or `CLUSTER.DATACENTER`. A further cluster of that name (`timelines`) adds `~` and a digest.
+
 Only an archiver writes the ledger, and only pruning raises the floor, so neither needs a lock. Each archiver run has
 its own segments. So if two overlap for a moment, the ledger of either one is true.
 """
@@ -14,7 +16,7 @@ import gzip
 import io
 import re
 import zlib
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import TypeVar
@@ -23,11 +25,10 @@ import cbor2
 
 from crdtkv.archive.accounting import SERIES_MS, SKEW_MS, Change
 from crdtkv.archive.ledger import Ledger, Series
-from crdtkv.archive.spans import Base, base_of
+from crdtkv.archive.spans import Base
 from crdtkv.backup.destination import PARTIAL, Destination, MissingObject, UnreadableObject
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.repository import ARCHIVES, RESERVED_S, Skip, Swept
-from crdtkv.backup.retention import Retention
 from crdtkv.errors import StorageError
 
 T = TypeVar("T")
@@ -103,29 +104,23 @@ class Archive:
                         done += series.size // series.segments
                         progress(done, total)
 
-    def prune(self, manifests: Collection[Manifest], retention: Retention | None, now_s: float) -> Swept:
-        """Delete the changes from before all of these backups; with a retention, before its newest and last copies.
-
-        The newest are counted together, because those of a former set of data centers stay without limit.
-        """
-        last_copies = retention.expired(manifests, now_s)[1] if retention else {}
+    def prune(self, manifests: Iterable[Manifest]) -> Swept:
+        """Delete the changes from before all of these backups."""
         listed = {folder: self._destination.listing(folder) for folder in (CHANGES, ARCHIVES)}  # before the ledger
         ledger = self.ledger()
         if ledger is None or not ledger.series:
             return Swept(0, 0)
-        starts_ms = [
-            base.from_ms or base.began_ms
-            for newer, base in enumerate(sorted(bases_of(ledger, manifests), key=lambda one: -one.began_ms))
-            if retention is None or base.name in last_copies or retention.keeps(newer, now_s - base.began_ms / 1000)
-        ]
+        starts_ms = [base.from_ms or base.began_ms for base in bases_of(ledger, manifests)]
         floor_ms = max(self.floor_ms(), min(starts_ms) - SKEW_MS if starts_ms else ledger.last_ms + 1)
         self.set_floor(floor_ms)
         last = ledger.series[-1]
         # An archiver may still extend the last series, unless it was stopped or has been gone for long.
-        is_open = ledger.run == last.run and floor_ms < last.began_ms + 2 * SERIES_MS
+        newest_s = max(one.written_at_s for one in listed[ARCHIVES].values())
+        written = listed[ARCHIVES].get(f"{self.name}{_LEDGER}")
+        is_gone = written is not None and newest_s - written.written_at_s > RESERVED_S
+        is_open = not is_gone and ledger.run == last.run and floor_ms < last.began_ms + 2 * SERIES_MS
         kept = {one.number for one in ledger.series if one.last_ms >= floor_ms}
         kept |= {last.number} if is_open else set()
-        newest_s = max(one.written_at_s for one in listed[ARCHIVES].values())
         unneeded = {}
         for folder, objects in listed.items():
             for name, stored in objects.items():
@@ -162,10 +157,24 @@ def archives_at(destination: Destination) -> list[Archive]:
     return [Archive(destination, name) for name in names]
 
 
+def ledgers_at(destination: Destination, skip: Skip | None = None) -> dict[Archive, Ledger]:
+    """Return the archives at a destination with their ledgers. With `skip`, a damaged one is left out."""
+    found = {}
+    for archive in archives_at(destination):
+        try:
+            if ledger := archive.ledger():
+                found[archive] = ledger
+        except UnreadableObject as error:
+            if skip is None:
+                raise
+            skip(str(error))
+    return found
+
+
 def bases_of(ledger: Ledger, manifests: Iterable[Manifest]) -> Iterator[Base]:
-    """Yield the complete backups that have all buckets of an archive."""
-    for one in manifests:
-        has_buckets = ledger.datacenter in one.complete_datacenters if ledger.datacenter else not one.omitted_buckets
-        is_dated = one.period_ms[0] not in ledger.misdated_ms
-        if one.cluster == ledger.cluster and one.is_complete and has_buckets and is_dated:
-            yield base_of(ledger, one.name, one.period_ms, one.complete_datacenters)
+    """Yield the backups that an archive can continue, the oldest first; none that a slow clock has dated."""
+    began_ms = 0
+    for one in sorted(manifests, key=lambda one: one.order):
+        if (base := one.as_base(ledger)) and base.began_ms >= began_ms - SKEW_MS:
+            began_ms = base.began_ms
+            yield base

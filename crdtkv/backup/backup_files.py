@@ -35,7 +35,7 @@ from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
-from crdtkv.server.backups import ABOUT, STORE
+from crdtkv.server.backups import ABOUT, STORE, made_at_s_in
 from crdtkv.server.open_files import files_for_each
 from crdtkv.storage import directory_lock, rows
 from crdtkv.storage.identity import FILE_NAME as IDENTITY_FILE
@@ -61,7 +61,7 @@ class NodeBackup:
             self.about = self._described(directory)
             self.node, self.datacenter = str(self.about["node"]), str(self.about["datacenter"])
             self.name, self.cluster = str(self.about["name"]), str(self.about["cluster"])
-            self.made_at_s = float(self.about["made_at_s"])
+            self.made_at_s = made_at_s_in(self.about)
         except (OSError, ValueError, KeyError, TypeError) as error:
             raise StorageError(f"{directory / ABOUT}: cannot be read: {error}") from None
         self.directory = directory

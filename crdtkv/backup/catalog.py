@@ -2,11 +2,11 @@
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from crdtkv.client.client import Client
+from crdtkv.client.internal import clock_of
 from crdtkv.errors import InvalidRequest, StorageError
 
 #: For this long, creating a backup again completes it on the nodes that missed it.
@@ -37,7 +37,7 @@ class Catalog:
             InvalidRequest: an older backup has this name; nothing was created.
         """
         made = [one["made_at_s"] for one in (await self.listing(name)).copies if one["made_at_s"] is not None]
-        if made and time.time() - min(made) > RETRY_WITHIN_S:
+        if made and (await clock_of(self._clients[0])).now_s() - min(made) > RETRY_WITHIN_S:
             raise InvalidRequest(f"backup {name!r} already exists: choose another name, or delete it first")
         return await self._ask("create", name), len(made)
 

@@ -12,10 +12,15 @@ Release 0.4.0 refuses an unknown bucket option, so `gc_grace_s` is stored beside
 
 import hashlib
 import json
+from functools import reduce
+from operator import or_
 from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
+from crdtkv.archive.identity import Identity
+from crdtkv.archive.ledger import Ledger
+from crdtkv.archive.spans import Base, base_of
 from crdtkv.backup.destination import UnreadableObject
 from crdtkv.config.model import BucketConfig, Name
 from crdtkv.ring.catalog import GRACE
@@ -47,6 +52,8 @@ class NodeCopy(_Part):
     incarnation: str = ""
     #: When the checkpoint began and ended, by the agreed time; since release 0.5.0.
     period_ms: tuple[int, int] | None = None
+    #: That of its data center; since release 0.6.0.
+    replication_factor: int = 3
 
 
 class BucketCopy(_Part):
@@ -78,6 +85,22 @@ class Manifest(_Part):
     dropped_buckets: list[Name] = []
     #: Those whose copies are complete by themselves; since release 0.5.0.
     complete_datacenters: list[Name] = []
+    #: Since release 0.6.0: the cluster, the buckets that a restore had rebuilt in it, and a time after the `order` of
+    #: all backups that the destination had.
+    origin: Identity | None = None
+    restored_buckets: list[Name] | None = None
+    after_ms: int = 0
+
+    @property
+    def identity(self) -> Identity:
+        """The cluster, as far as it was recorded."""
+        of_nodes = (Identity(disks={node.datacenter: [node.incarnation]}) for node in self.nodes)
+        return self.origin or reduce(or_, of_nodes, Identity())
+
+    @property
+    def order(self) -> tuple[int, str]:
+        """Sorts backups by age, even if the clocks of all nodes were wrong."""
+        return max(self.period_ms[0], self.after_ms), self.name
 
     @property
     def omitted_buckets(self) -> list[str]:
@@ -87,18 +110,27 @@ class Manifest(_Part):
     @property
     def made_at_s(self) -> float:
         """When the first checkpoint was taken."""
-        return min(node.made_at_s for node in self.nodes)
+        return self.period_ms[0] / 1000
 
     @property
     def period_ms(self) -> tuple[int, int]:
         """When the first checkpoint began, and the last one ended."""
-        times = [at_ms for node in self.nodes for at_ms in node.period_ms or [int(1000 * node.made_at_s)]]
+        times = [at_ms for node in self.nodes for at_ms in node.period_ms or [round(1000 * node.made_at_s)]]
         return min(times), max(times)
 
     @property
     def sizes(self) -> dict[str, int]:
         """The sizes of the distinct files, by checksum."""
         return {file.sha256: file.bytes for node in self.nodes for file in node.files}
+
+    def as_base(self, ledger: Ledger) -> Base | None:
+        """Describe it for an archive; None unless it is complete, of the same cluster, and has all its buckets."""
+        began_ms, holder = self.period_ms[0], ledger.datacenter
+        has_buckets = holder in self.complete_datacenters if holder else not self.omitted_buckets
+        is_own = self.cluster == ledger.cluster and ledger.may_follow(self.identity, began_ms)
+        if is_own and self.is_complete and has_buckets and began_ms not in ledger.misdated_ms:
+            return base_of(ledger, self.name, self.period_ms, self.complete_datacenters)
+        return None
 
     def to_json(self) -> bytes:
         """Return the stored form."""

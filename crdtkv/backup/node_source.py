@@ -62,7 +62,7 @@ class NodeSource:
         topology = Topology.from_json(about["topology"].encode())
         disk = topology.node(self.node)
         known = {"epoch": topology.epoch, "incarnation": disk.incarnation if disk else ""}
-        self.copy = NodeCopy.model_validate(about | known)
+        self.copy = NodeCopy.model_validate(about | known | {"replication_factor": topology.replication_factor})
         self.witness = Witness(self.node, self.copy.datacenter, HashRing(topology))
         self.cluster = about["cluster"]
         self.placements = [Placement(tuple(names), replicas) for names, replicas in about["placements"]]

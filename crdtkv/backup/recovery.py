@@ -1,12 +1,13 @@
 """`Recoverable`: what the archives at a destination can recover, and which archive and backup serve a time."""
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from crdtkv.archive.accounting import SKEW_MS
 from crdtkv.archive.ledger import BucketState, Ledger
+from crdtkv.archive.messages import entries_in
 from crdtkv.archive.spans import Base, Span, obstacle_at, replay_from_ms, spans_of
-from crdtkv.backup.archive_objects import Archive, archives_at, bases_of
+from crdtkv.backup.archive_objects import Archive, bases_of, ledgers_at
 from crdtkv.backup.destination import Destination
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.times import shown_time
@@ -34,15 +35,30 @@ class Recoverable(NamedTuple):
         """Return how many of the selected buckets (all) the archive lacks at a time."""
         return sum(not one.is_held for name, one in self.buckets_at(at_ms).items() if name in selected or not selected)
 
+    def has_writes_after(self, at_ms: int, selected: Collection[str]) -> bool:
+        """Return whether the archive has later changes of the selected buckets (all). Raises `StorageError`."""
+        states = self.buckets_at(self.ledger.last_ms).items()
+        wanted = {name.encode(): one.generation for name, one in states if name in selected or not selected}
+        changes = self.archive.changes(self.ledger, at_ms + 1, self.ledger.last_ms, lambda *_: None)
+        return any(any(entries_in(payload, wanted)) for payload in changes)
+
+    def obstacle_after(self, at_ms: int) -> str:
+        """Return why a span ends at a time."""
+        return obstacle_at(self.ledger, at_ms + 1)
+
 
 def recoverable_at(destination: Destination, manifests: Collection[Manifest]) -> list[Recoverable]:
     """Return what can be recovered from some backups. Raises `StorageError`."""
+    return recoverable_in(ledgers_at(destination), manifests)
+
+
+def recoverable_in(ledgers: Mapping[Archive, Ledger], manifests: Collection[Manifest]) -> list[Recoverable]:
+    """Return the same for ledgers that have been read."""
     found = []
-    for archive in archives_at(destination):
-        ledger, floor_ms = archive.ledger(), archive.floor_ms()
-        if ledger is not None:
-            bases = [base for base in bases_of(ledger, manifests) if base.began_ms > floor_ms]
-            found += [Recoverable(archive, ledger, base, spans_of(ledger, base, floor_ms)) for base in bases]
+    for archive, ledger in ledgers.items():
+        floor_ms = archive.floor_ms()
+        bases = [base for base in bases_of(ledger, manifests) if base.began_ms > floor_ms]
+        found += [Recoverable(archive, ledger, base, spans_of(ledger, base, floor_ms)) for base in bases]
     return found
 
 
@@ -58,8 +74,6 @@ def choose(
     """
     if not found:
         raise ConfigError("--at requires a complete backup and an archive that follows it: see `crdtkv backup follow`")
-    if len(clusters := sorted({one.ledger.cluster for one in found})) > 1:
-        raise ConfigError(f"the destination has archives of {', '.join(clusters)}: pass --name with a backup of one")
     omitted = [one.omitted_at(one.ledger.last_ms if at_ms is None else at_ms, selected) for one in found]
     found = sorted((one for one, count in zip(found, omitted, strict=True) if count == min(omitted)), key=_end_of)
     spans = [span for one in found for span in one.spans]

@@ -88,21 +88,17 @@ class Repository:
         )
         raise ConfigError(f"{place} {problem}; see `crdtkv backup list {place}`")
 
-    def manifest(self, name: str | None, skip: Skip | None = None) -> Manifest:
-        """Return a finished backup; without a name, the only one. `LATEST` prefers a complete backup.
+    def manifest(self, name: str | None) -> Manifest:
+        """Return a finished backup; without a name, the only one.
 
         Raises:
             ConfigError: there is no such backup, or there are several.
         """
-        if name == LATEST and name not in self.names() and (found := self.finished(skip)):
-            if len(clusters := sorted({one.cluster for one in found})) > 1:
-                raise ConfigError(f"{self.destination.shown} has backups of {', '.join(clusters)}: pass a full name")
-            return max(found, key=lambda one: (one.is_complete, one.made_at_s))
         return self._read(MANIFESTS, self.existing(name))
 
     def finished(self, skip: Skip | None = None) -> list[Manifest]:
         """Return the finished backups, the oldest first."""
-        return sorted(self._all(MANIFESTS, skip), key=lambda one: one.made_at_s)
+        return sorted(self._all(MANIFESTS, skip), key=lambda one: one.order)
 
     def unfinished(self, skip: Skip | None = None) -> list[Manifest]:
         """Return the backups that are running, or were interrupted."""

@@ -1,14 +1,15 @@
 """`Retention`: which backups to keep.
 
-Backups of different clusters, or of different data centers, do not replace each other, and an incomplete backup
-replaces none. Whatever its age, a backup stays while it is the last copy of something: of a bucket that has moved to
-other data centers, or of a data center that was down for the later backups, or has lost all its disks since.
+Backups of clusters that run side by side, or of different data centers, do not replace each other, and an incomplete
+backup replaces none. Whatever its age, a backup stays while it is the last copy of something: of a bucket that has
+moved to other data centers, or of a data center that was down for the later backups, or has lost all its disks since.
 """
 
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.timelines import GONE_AFTER_MS, Timeline
 
 
 class Retention(NamedTuple):
@@ -21,20 +22,29 @@ class Retention(NamedTuple):
         """Return whether a backup stays for its age, or because there are so few `newer` ones."""
         return newer < max(1, self.newest) or (self.days > 0 and age_s < self.days * 86_400)
 
-    def expired(self, manifests: Iterable[Manifest], now_s: float) -> tuple[list[str], dict[str, str]]:
+    def expired(self, timelines: Iterable[Timeline], now_s: float) -> tuple[list[str], dict[str, str]]:
         """Return the other backups, the newest first: those to delete, and the last copies with what they preserve."""
-        series: dict[tuple[str, ...], list[Manifest]] = {}
+        series: dict[tuple[str, ...], list[tuple[Manifest, Timeline]]] = {}
         expired, last_copies = [], {}
-        for one in sorted(manifests, key=lambda one: (one.made_at_s, one.name), reverse=True):
-            newer = series.setdefault((one.cluster, *sorted(one.datacenters)), [])
-            if not self.keeps(len(newer), now_s - one.made_at_s):
+        backups = [(one, line) for line in timelines for one in line.backups]
+        for one, line in sorted(backups, key=lambda pair: pair[0].order, reverse=True):
+            later = series.setdefault((one.cluster, *sorted(one.datacenters)), [])
+            newer = [backup for backup, other in later if _takes_over(other, line)]
+            # Of two backups that are dated out of order, the earlier one was wrong only if its time is still to come.
+            made_at_s = one.order[0] / 1000 if one.order[0] <= 1000 * now_s else one.made_at_s
+            if not self.keeps(len(newer), now_s - made_at_s):
                 if what := _only_in(one, newer):
                     last_copies[one.name] = what
                 else:
                     expired.append(one.name)
             if one.is_complete:
-                newer.append(one)
+                later.append((one, line))
         return expired, last_copies
+
+
+def _takes_over(new: Timeline, old: Timeline) -> bool:
+    """Return whether the backups of one cluster count as newer ones of another."""
+    return new is old or new.has_replaced(old) or new.last_ms > old.last_ms + GONE_AFTER_MS
 
 
 def _only_in(old: Manifest, newer: list[Manifest]) -> str:

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import reduce
 from typing import NamedTuple
 
+from crdtkv.archive.identity import Identity
 from crdtkv.backup.completeness import moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.manifest import BucketCopy, File, Manifest
 from crdtkv.backup.node_source import NodeFailed, NodeSource
@@ -81,6 +82,8 @@ class Upload:
         """
         if not may_rename:
             await asyncio.to_thread(self._repository.require_unused, self._name)
+        earlier = await asyncio.to_thread(self._repository.finished, lambda _: None)
+        self._after_ms = earlier[-1].order[0] + 1 if earlier else 0
         try:
             await self._on_each_node(lambda source: source.stage(self._run))
             self._draft = draft = self._manifest(may_be_incomplete)
@@ -144,6 +147,7 @@ class Upload:
                 f"the backup would lack acknowledged writes ({causes or 'the ring is changing, or nodes are learners'})"
                 f": run the command again later{', or pass --allow-incomplete' if working else ''}"
             )
+        restored = sorted({name for topology in topologies for name in topology.restores.ended})
         return Manifest(
             format=2 if all(topology.features.backup_format_2 for topology in topologies) else 1,
             name=self._name,
@@ -158,6 +162,9 @@ class Upload:
                 for name, bucket in sorted(buckets.items())
             },
             dropped_buckets=[definition.name for definition in catalog if definition.is_dropped],
+            origin=Identity.of(topologies),
+            restored_buckets=restored if all(topology.features.restores for topology in topologies) else None,
+            after_ms=self._after_ms,
         )
 
     def _includes(self, bucket: BucketConfig, definition: Definition | None) -> bool:

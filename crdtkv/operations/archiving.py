@@ -1,20 +1,24 @@
 """`Archiver`: asks the nodes for reports, reads the streams, and stores both, in rounds.
 
 It keeps nothing that is not in the stored ledger, so it can be killed at any time. After a loss it takes a backup.
+An archive follows one cluster. If another one takes its place, the archiver begins a new archive beside the old one.
 """
 
 import asyncio
 import contextlib
-import itertools
+import hashlib
 import json
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial, reduce
+from operator import or_
 
 from crdtkv.archive.accounting import SKEW_MS, Arrived, Change, Report, Round
+from crdtkv.archive.identity import Identity
 from crdtkv.archive.ledger import Ledger, Position
 from crdtkv.archive.spans import Base, awaited_at, is_current, spans_of
-from crdtkv.backup.archive_objects import Archive, bases_of
+from crdtkv.backup.archive_objects import Archive, archives_at, bases_of
 from crdtkv.backup.destination import Stored
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.repository import MANIFESTS, Repository
@@ -22,13 +26,14 @@ from crdtkv.backup.times import shown_time
 from crdtkv.bus.connection import canceled
 from crdtkv.bus.tailing import Tail
 from crdtkv.client.client import Client
+from crdtkv.client.cluster_clock import ClusterClock
 from crdtkv.client.core.asking import AskEach
-from crdtkv.client.internal import executor_of
+from crdtkv.client.internal import clock_of, executor_of
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError, CrdtkvError, InvalidRequest, NoNodeReachable, Overloaded, StorageError
 from crdtkv.features import version_with
 from crdtkv.node.geo_replication.archive_feed import FOLLOWED_S
-from crdtkv.operations.survey import connect_to, in_each
+from crdtkv.operations.survey import connect_to, connected, in_each
 from crdtkv.wire import subjects
 from crdtkv.wire.archive_marks import mark_in
 from crdtkv.wire.client_messages import BackupRequest
@@ -63,7 +68,8 @@ class Archiver:
         self._note = note
         self._ledger = Ledger(cluster=config.cluster, datacenter=datacenter)
         self._archive = Archive(repository.destination, self._ledger.name)
-        self._tails = {name: Tail(config, name, self._ledger.receivers_in(name)) for name in config.datacenters}
+        self._tails = self._new_tails()
+        self._clock = ClusterClock()
         self._clients: dict[str, Client] = {}
         self._listed: dict[str, Stored] = {}
         self._manifests: list[Manifest] = []
@@ -86,23 +92,17 @@ class Archiver:
             NoNodeReachable: the archive has stood still for `once_within_s`.
             StorageError: the destination failed.
         """
-        await self._stand_by(once_within_s)
-        await asyncio.to_thread(self._take_over, secrets.token_hex(4))
-        began_ms, moved_s, polled_ms = 0, time.monotonic(), self._ledger.polled_ms
-        for number in itertools.count():
-            next_s = time.monotonic() + (ROUND_S if once_within_s is None and number else ROUND_S / 4)
-            is_behind = await self._round()
-            if once_within_s is not None:
-                began_ms = began_ms or (self._ledger.polled_ms if self._ledger.polled_ms != polled_ms else 0)
-                if 0 < began_ms <= self.recoverable_ms:
-                    await self._reports()
-                    await asyncio.to_thread(self._store, [], 0)
-                    return
-                if is_behind or self._backup is not None:
-                    moved_s = time.monotonic()
-                elif time.monotonic() > moved_s + once_within_s:
-                    raise NoNodeReachable("the streams are archived, but the present time cannot be recovered")
-            await asyncio.sleep(0 if is_behind else next_s - time.monotonic())
+        is_first = True
+        while True:
+            await self._find_archive(once_within_s, is_first)
+            await self._stand_by(once_within_s)
+            await asyncio.to_thread(self._take_over, secrets.token_hex(4))
+            is_done = await self._follow(once_within_s)
+            await asyncio.to_thread(self._store, [], 0)
+            if is_done:
+                return
+            await asyncio.gather(*(one.close() for one in self._tails.values()))
+            self._tails, is_first = self._new_tails(), False
 
     async def stop(self) -> bool:
         """End the archiver that runs, and the feed of the nodes; return whether there was an archive.
@@ -110,13 +110,16 @@ class Archiver:
         Raises:
             NoNodeReachable: some nodes still feed it.
         """
-        ledger = await asyncio.to_thread(self._archive.ledger)
+        async with connected(self._config, self._tails) as clients:
+            identity = Identity.of(client.topology for client in clients.values())
+        await asyncio.to_thread(self._choose, lambda one: one.identity.matches(identity))
+        ledger: Ledger | None = self._ledger
         had_archive = bool(ledger and ledger.run)
         while ledger and ledger.run:  # a round that is under way may undo it
             await asyncio.to_thread(self._take_over, "")
             await asyncio.sleep(ROUND_S + ANSWER_S + FOLLOWED_S)
             ledger = await asyncio.to_thread(self._archive.ledger)
-        answers = await in_each(self._tails, lambda name: self._ask(name, "unfollow", self._archive.name))
+        answers = await in_each(self._tails, lambda name: self._ask(name, "unfollow", self._ledger.name))
         silent = [name for name in answers if name not in self._clients]
         silent += [
             one.name for dc, kv in self._clients.items() for one in kv.topology.nodes if one.name not in answers[dc]
@@ -140,10 +143,86 @@ class Archiver:
     def _has_current_base(self) -> bool:
         return any(is_current(self._ledger, base, self._floor_ms) for base in self._bases)
 
+    def _new_tails(self) -> dict[str, Tail]:
+        return {name: Tail(self._config, name, self._ledger.receivers_in(name)) for name in self._config.datacenters}
+
+    def _now_ms(self) -> int:
+        """Return the nodes' time. One that has gone back would cost recoverable times, so this machine must agree."""
+        now_ms = int(1000 * self._clock.now_s())
+        return now_ms if now_ms >= self._ledger.polled_ms - SKEW_MS else int(1000 * time.time())
+
+    def _identity_in(self, reports: Mapping[str, Report]) -> Identity:
+        addresses = Identity.of(client.topology for client in self._clients.values()).addresses
+        disks = (Identity(disks={one.datacenter: one.disks}) for one in reports.values())
+        return reduce(or_, disks, Identity(addresses=addresses))
+
+    def _is_of(self, reports: Mapping[str, Report], ledger: Ledger) -> bool:
+        """Return whether an archive is of the nodes that report; one of release 0.5.0 is known by their chains."""
+        if ledger.identity.disks or not ledger.sources:
+            return ledger.identity.matches(self._identity_in(reports))
+        return any(node in reports and reports[node].chain == one.chain for node, one in ledger.sources.items())
+
+    def _choose(self, fits: Callable[[Ledger], bool]) -> bool:
+        """Turn to the latest archive that fits, or to an empty one; return False if its name is another cluster's."""
+        name, archives = self._ledger.name, archives_at(self._repository.destination)
+        stored = [(one, one.ledger()) for one in archives if one.name.partition("~")[0] == name]
+        fitting = [(archive, ledger) for archive, ledger in stored if ledger and fits(ledger)]
+        empty = Ledger(cluster=self._ledger.cluster, datacenter=self._ledger.datacenter)
+        first = Archive(self._repository.destination, name), empty
+        self._archive, self._ledger = max(fitting, key=lambda pair: pair[1].polled_ms, default=first)
+        return bool(fitting) or not stored
+
+    async def _find_archive(self, within_s: float | None, is_first: bool) -> None:
+        """Wait until the cluster has an archive, or can begin one. At first, the streams of a lost one may be left."""
+        began_s, datacenters = time.monotonic(), self._config.datacenters.items()
+        listed = Identity(addresses={name: [f"{n.host}:{n.port}" for n in one.nodes] for name, one in datacenters})
+        if await asyncio.to_thread(self._choose, lambda _: False):
+            return  # the first archive here; no node feeds it before the destination has proved to be writable
+        while True:
+            if reports := await self._reports():
+                if await asyncio.to_thread(self._choose, partial(self._is_of, reports)):
+                    return
+                digest = hashlib.sha256(self._identity_in(reports).model_dump_json().encode()).hexdigest()[:8]
+                self._archive = Archive(self._repository.destination, f"{self._ledger.name}~{digest}")
+                await asyncio.to_thread(self._list)
+                if not self._is_paused(reports):
+                    return
+            elif is_first and await asyncio.to_thread(self._choose, lambda one: one.identity.matches(listed)):
+                return
+            if within_s is not None and time.monotonic() > began_s + within_s:
+                raise NoNodeReachable("nothing was archived: the destination has no archive of this cluster")
+            await asyncio.sleep(ROUND_S)
+
+    async def _follow(self, once_within_s: float | None) -> bool:
+        """Make rounds; return True if that was to be done once, and False when another cluster answers."""
+        began_ms, moved_s, polled_ms, pause_s = 0, time.monotonic(), self._ledger.polled_ms, ROUND_S / 4
+        while True:
+            next_s, reports = time.monotonic() + pause_s, await self._reports()
+            if reports and not self._is_of(reports, self._ledger):
+                return False
+            is_behind = await self._round(reports)
+            if once_within_s is None:
+                pause_s = ROUND_S
+            else:
+                began_ms = began_ms or (self._ledger.polled_ms if self._ledger.polled_ms != polled_ms else 0)
+                if 0 < began_ms <= self.recoverable_ms:
+                    await self._reports()
+                    return True
+                if is_behind or self._backup is not None:
+                    moved_s = time.monotonic()
+                elif time.monotonic() > moved_s + once_within_s:
+                    raise NoNodeReachable("the streams are archived, but the present time cannot be recovered")
+            await asyncio.sleep(0 if is_behind else next_s - time.monotonic())
+
+    def _is_paused(self, reports: Mapping[str, Report]) -> bool:
+        rebuilt = self._rebuilt(reports.values())
+        self._tell("rebuilt", rebuilt, "{} has new disks: once its data is back, run `backup create DESTINATION`")
+        return bool(rebuilt)
+
     async def _stand_by(self, within_s: float | None) -> None:
         """Wait until no other archiver runs."""
         began_s, stored = time.monotonic(), await asyncio.to_thread(self._archive.ledger)
-        while stored and stored.run and abs(_now_ms() - stored.written_ms) < STANDBY_MS:
+        while stored and stored.run and abs(self._now_ms() - stored.written_ms) < STANDBY_MS:
             self._tell("standby", [stored.name], "waiting until no other archiver writes archive {}")
             if within_s is not None and time.monotonic() > began_s + within_s:
                 raise InvalidRequest("another archiver is running")
@@ -154,32 +233,34 @@ class Archiver:
 
     def _take_over(self, run: str) -> None:
         self._ledger = self._archive.ledger() or self._ledger
-        self._ledger.run, self._ledger.written_ms = run, _now_ms()
+        self._ledger.run, self._ledger.written_ms = run, self._now_ms()
         self._archive.append(self._ledger, [])
         self._list()
         # The streams may reach back to the last backup, which `--allow-incomplete` can use.
-        start_ms = max([base.began_ms for base in self._bases], default=_now_ms()) - SKEW_MS
+        start_ms = max([base.began_ms for base in self._bases], default=self._now_ms()) - SKEW_MS
         self._ledger.positions = dict.fromkeys(self._tails, Position(0, start_ms)) | self._ledger.positions
 
-    async def _round(self) -> bool:
+    async def _round(self, reports: Mapping[str, Report]) -> bool:
         """Return whether a stream has more to read."""
-        ledger, reports = self._ledger, await self._reports()
-        rebuilt = self._rebuilt(reports.values())
-        self._tell("rebuilt", rebuilt, "{} has new disks: once its data is back, run `backup create DESTINATION`")
-        if rebuilt:
+        ledger = self._ledger
+        if self._is_paused(reports):
             self._list_at_s = 0.0
-            await asyncio.to_thread(self._store, [], _now_ms())
+            await asyncio.to_thread(self._store, [], self._now_ms())
             return False
-        this = Round(ledger, reports, _now_ms())
+        this = Round(ledger, reports, self._now_ms())
+        if reports:
+            ledger.identify(self._identity_in(reports), self._now_ms())
         read = await in_each(self._tails, self._read)
         drained = [name for name, (_, is_drained) in read.items() if is_drained]
-        changes = this.enter([message for messages, _ in read.values() for message in messages], drained)
+        # While no node answers, a message without a mark may be from a cluster that is taking this one's place.
+        takes_all = reports or not ledger.sources
+        changes = this.enter([one for some, _ in read.values() for one in some if one.mark or takes_all], drained)
         if this.reports:
             await asyncio.to_thread(self._reject_future)
-        await asyncio.to_thread(self._store, changes, _now_ms())
+        await asyncio.to_thread(self._store, changes, self._now_ms())
         self._tell("loss", this.causes, "the archive has a gap until the next backup: {}")
         skewed = [node for node, one in reports.items() if one.now_ms and node not in this.reports]
-        self._tell("clocks", skewed, "the clock of this machine differs from that of {}: correct it")
+        self._tell("clocks", skewed, "the time of {} has gone back, or differs from that of other nodes: correct it")
         self._tell(
             "unlisted", sorted(ledger.memberships.keys() - self._tails), "add {} to the configuration, and restart"
         )
@@ -190,10 +271,11 @@ class Archiver:
         return is_behind
 
     async def _reports(self) -> dict[str, Report]:
-        name = f"{self._archive.name}/{self.recoverable_ms}"
+        name = f"{self._ledger.name}/{self.recoverable_ms}"
         answers = await in_each(self._tails, lambda datacenter: self._ask(datacenter, "follow", name))
         self._tell("silent", [datacenter for datacenter, some in answers.items() if not some], "no node of {} answers")
-        return {node: Report.model_validate_json(one) for some in answers.values() for node, one in some.items()}
+        reports = {node: Report.model_validate_json(one) for some in answers.values() for node, one in some.items()}
+        return {node: one for node, one in reports.items() if one.disks}
 
     async def _ask(self, datacenter: str, action: str, name: str) -> dict[str, bytes]:
         """Return the answers of the nodes of a data center. If there are none, it may come back with other nodes."""
@@ -206,6 +288,7 @@ class Archiver:
             if answers := await executor.host.run(
                 AskEach(lambda number: BackupRequest(number, action, name), ANSWER_S)
             ):
+                self._clock = await clock_of(self._clients[datacenter])
                 return {node: answer.document for node, answer in answers.items()}
         if datacenter in self._clients:
             await self._clients.pop(datacenter).close()
@@ -299,7 +382,3 @@ class Archiver:
         if text and text != self._told.get(topic):
             self._note(text)
         self._told[topic] = text
-
-
-def _now_ms() -> int:
-    return int(1000 * time.time())

@@ -46,10 +46,11 @@ _PART = re.compile(r"([\w-]{1,64})/(\w[\w.-]{0,99})/([0-9]{1,15})", re.ASCII)
 class Uploads:
     """The lent checkpoints of one node; not for two threads at once.
 
-    `checkpoint` makes one in a new directory, and describes it.
+    `checkpoint` makes one in a new directory, and describes it. `now_s` returns the agreed time.
     """
 
-    def __init__(self, data: Path, checkpoint: Callable[[Path], dict[str, Any]]) -> None:
+    def __init__(self, data: Path, checkpoint: Callable[[Path], dict[str, Any]], now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
         self._directory = data / "uploads"
         self._checksums_file = self._directory / "checksums.json"
         self._success_file = self._directory / "success.json"
@@ -140,7 +141,7 @@ class Uploads:
     def _note_success(self, seconds: str) -> None:
         if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,9})?", seconds):
             raise InvalidRequest(f"the time of a backup must be in Unix seconds, not {seconds!r:.40}")
-        now_s = time.time()  # a time in the future would silence alerts
+        now_s = self._now_s()  # a time in the future would silence alerts
         made_at_s = min(max(float(seconds), self.last_success_s or 0.0), now_s)
         make_private_directory(self._directory)
         write_whole(self._success_file, json.dumps({"made_at_s": made_at_s}))

@@ -45,6 +45,11 @@ T = TypeVar("T")
 log = logging.getLogger("crdtkv.node")
 
 
+def made_at_s_in(about: dict[str, Any]) -> float:
+    """Return when a copy was made. In release 0.5.0, only its period was by the agreed time."""
+    return float(about["period_ms"][0] / 1000 if about.get("period_ms") else about["made_at_s"])
+
+
 class Backups:
     """The backups of one node. `correction_ms` returns what its agreed time adds to its clock."""
 
@@ -55,7 +60,7 @@ class Backups:
         self._owner = owner
         self._one_at_a_time = asyncio.Lock()
         self._working: asyncio.Future[Any] | None = None
-        self._uploads = Uploads(data, self._lend)
+        self._uploads = Uploads(data, self._lend, self._now_s)
 
     @property
     def last_success_s(self) -> float | None:
@@ -133,11 +138,14 @@ class Backups:
             }
             try:
                 known = json.loads((place / ABOUT).read_text(encoding="utf-8"))
-                about |= {"made_at_s": float(known["made_at_s"]), "bytes": int(known["bytes"])}
+                about |= {"made_at_s": made_at_s_in(known), "bytes": int(known["bytes"])}
             except (OSError, ValueError, KeyError, TypeError):
                 about |= {"made_at_s": None, "bytes": None}
             found.append({**about, "directory": str(place.absolute())})
         return sorted(found, key=lambda one: (one["made_at_s"] or 0.0, one["name"]))
+
+    def _now_s(self) -> float:
+        return time.time() + self._correction_ms() / 1000
 
     def _create(self, name: str) -> None:
         place = self._directory / name / self._owner.node
@@ -158,12 +166,12 @@ class Backups:
         """Copy the store into a new directory; return a description, and the copy's topology and placements."""
         if copy.parent.stat().st_dev != self._store.directory.stat().st_dev:
             raise StorageError(f"{copy.parent}: must be on the same file system as the store: no backup was made")
-        made_at_s, excerpt = time.time(), MemoryStore()
+        made_at_s, excerpt = self._now_s(), MemoryStore()
         for row, value in self._store.checkpoint(copy, [rows.IDENTITY], [rows.TOPOLOGY, rows.PLACEMENTS]):
             excerpt.put(row, value)
         about = {
             "made_at_s": round(made_at_s, 3),
-            "period_ms": [round(1000 * at_s) + self._correction_ms() for at_s in (made_at_s, time.time())],
+            "period_ms": [round(1000 * made_at_s), round(1000 * self._now_s())],
             "cluster": self._owner.cluster,
             "datacenter": self._owner.datacenter,
             "node": self._owner.node,

@@ -1,6 +1,7 @@
 """What the `backup` verbs share: opening a backup wherever it is, and showing the progress of a transfer."""
 
 import contextlib
+import sys
 import time
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
@@ -10,21 +11,22 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
-from crdtkv.backup.recovery import choose, recoverable_at
-from crdtkv.backup.repository import LATEST, is_repository, repository_at
+from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.recovery import recoverable_at
+from crdtkv.backup.repository import LATEST, Repository, is_repository, repository_at
+from crdtkv.backup.selection import Purpose, Selected, Selection
 from crdtkv.backup.times import shown_time
 from crdtkv.cli.cluster.backup_times import time_ms_of
 from crdtkv.cli.output import complain
 from crdtkv.errors import ConfigError
 from crdtkv.runtime.extras import require
-from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
 
 #: Without a terminal, progress is one line at this interval.
 LINE_EVERY_S = 10.0
-#: `--at` waits for the archive to reach a time that is this recent.
+#: How long `--at` waits for the archive.
 ARCHIVED_WITHIN_S = 10.0
 
 Places = Annotated[
@@ -56,64 +58,64 @@ def opened(
     skips_damage: bool = False,
     at: str | None = None,
     buckets: Collection[str] = (),
+    purpose: Purpose = Purpose(),
 ) -> Iterator["Backup"]:
     """Open the backup at one destination, or in directories of copies; with `at`, some `buckets` (all) at that time."""
     require("server")
-    if at is not None:
-        with _opened_at(places, name, cache, skips_damage, time_ms_of(at), buckets) as data:
-            yield data
-        return
     from crdtkv.backup.backup_files import backup_in
     from crdtkv.backup.downloading import laid_out
+    from crdtkv.backup.replay import replayed
 
+    if at is None and not any(map(is_repository, places)):
+        with contextlib.closing(backup_in(map(Path, places), name)) as backup:
+            if name == LATEST:
+                complain(f"the latest backup is {backup.nodes[0].name}")
+            yield backup
+        return
+    if len(places) > 1:
+        raise ConfigError("a destination of `backup create`, which --at requires, must be the only place")
+    at_ms = None if at is None else time_ms_of(at)
+    repository, skip = repository_at(places[0]), complain if skips_damage else None
+    selection = Selection(repository, buckets, purpose, complain)
+    if at is None:
+        chosen = Selected(_named(selection, name))
+    else:
+        backups = selection.backups_for(name, at_ms)
+        if at_ms:
+            _wait_for_archive(repository, backups, at_ms)
+        chosen = selection.at(backups, at_ms, skips_damage)
     with contextlib.ExitStack() as stack:
-        directories, chosen = [Path(place) for place in places], name
-        if any(map(is_repository, places)):
-            if len(places) > 1:
-                raise ConfigError("a destination of `backup create` must be the only place")
-            repository = repository_at(places[0])
-            manifest, skip = repository.manifest(name, complain), complain if skips_damage else None
-            chosen = manifest.name
-            with transfer_progress("reading") as progress:
-                directories = [stack.enter_context(laid_out(repository.destination, manifest, cache, progress, skip))]
-        backup = stack.enter_context(contextlib.closing(backup_in(directories, chosen)))
-        if name == LATEST:
-            complain(f"the latest backup is {backup.nodes[0].name}")
+        with transfer_progress("reading") as progress:
+            copies = stack.enter_context(laid_out(repository.destination, chosen.backup, cache, progress, skip))
+        backup = stack.enter_context(contextlib.closing(backup_in([copies], chosen.backup.name)))
+        if chosen.changes:
+            with transfer_progress("replaying") as progress:
+                backup = stack.enter_context(replayed(backup, chosen.changes, chosen.at_ms, buckets, progress, skip))
         yield backup
 
 
-@contextlib.contextmanager
-def _opened_at(
-    places: list[str],
-    name: str | None,
-    cache: Path | None,
-    may_be_incomplete: bool,
-    at_ms: int | None,
-    buckets: Collection[str],
-) -> Iterator["Backup"]:
-    from crdtkv.backup.replay import replayed
+def _named(selection: Selection, name: str | None) -> Manifest:
+    """Return a backup. Scripts may rebuild from it without its archive; a person is asked first."""
+    manifest = selection.named(name)
+    if name == LATEST:
+        complain(f"the latest backup is {manifest.name}")
+    if archived_ms := selection.archived_after(manifest):
+        complain(
+            f"the archive goes on to {shown_time(archived_ms)}: to get the writes since the backup, use --at latest"
+        )
+        if name != manifest.name and sys.stdin.isatty():
+            typer.confirm("Rebuild without them?", abort=True, err=True)
+    return manifest
 
-    if len(places) > 1:
-        raise ConfigError("--at requires one place: the destination of `backup follow`")
-    repository = repository_at(places[0])
-    manifests = repository.finished(complain) if name in (None, LATEST) else [repository.manifest(name)]
-    found = recoverable_at(repository.destination, manifests)
-    while (
-        at_ms
-        and 0 <= time.time() - at_ms / 1000 < ARCHIVED_WITHIN_S
-        and any(one.ledger.until_ms < at_ms for one in found)
+
+def _wait_for_archive(repository: Repository, backups: list[Manifest], at_ms: int) -> None:
+    """Give the archiver some seconds to reach a time that it is close to."""
+    until_s = time.monotonic() + ARCHIVED_WITHIN_S
+    while time.monotonic() < until_s and any(
+        one.ledger.until_ms < at_ms < one.ledger.written_ms + 1000 * ARCHIVED_WITHIN_S
+        for one in recoverable_at(repository.destination, backups)
     ):
         time.sleep(0.5)
-        found = recoverable_at(repository.destination, manifests)
-    warn = complain if may_be_incomplete else None
-    source, chosen_ms = choose(found, at_ms, buckets, warn)
-    complain(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
-    if at_ms is None and source.ledger.last_ms > chosen_ms + RESOLUTION_MS:
-        complain(f"the archive goes on to {shown_time(source.ledger.last_ms)} with gaps: see --allow-incomplete")
-    with opened(places, source.base.name, cache, may_be_incomplete) as backup, contextlib.ExitStack() as stack:
-        with transfer_progress("replaying") as progress:
-            data = stack.enter_context(replayed(backup, source, chosen_ms, buckets, progress, warn))
-        yield data
 
 
 @contextlib.contextmanager

@@ -2,17 +2,16 @@
 
 import datetime as dt
 import time
-from operator import add
 from typing import Annotated, Any
 
 import typer
 
 from crdtkv.archive.spans import obstacle_at, united
-from crdtkv.backup.archive_objects import archives_at
 from crdtkv.backup.destination import UnreadableObject
 from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.pruning import Pruning, delete
 from crdtkv.backup.recovery import Recoverable, recoverable_at
-from crdtkv.backup.repository import Repository, Swept, repository_at
+from crdtkv.backup.repository import Repository, repository_at
 from crdtkv.backup.retention import Retention
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.uploading import Uploaded
@@ -27,7 +26,8 @@ Keep = Annotated[
     int | None, typer.Option(min=1, metavar="N", help="Keep the newest N complete backups, and delete older ones.")
 ]
 KeepDays = Annotated[
-    int | None, typer.Option(min=1, metavar="DAYS", help="Keep the backups of the last DAYS days, and at least one.")
+    int | None,
+    typer.Option(min=1, metavar="DAYS", help="Keep what recovers the last DAYS days, and at least one backup."),
 ]
 
 
@@ -43,12 +43,13 @@ def prune(
     A backup stays if either option keeps it. Without options, all backups stay. Safe while backups are running.
     """
     repository, retention = repository_at(destination), retention_of(keep, keep_days)
-    expired = _expired(repository, retention) if retention else []
+    pruning = _planned(repository, retention) if retention else None
+    expired = pruning.expired if pruning else []
     if dry_run:
         found: dict[str, Any] = {"would_delete": expired}
         text = f"would delete {', '.join(expired) or 'no backup'}"
     else:
-        found, text = remove(repository, expired, retention)
+        found, text = remove(repository, expired, pruning)
     if json_output:
         as_json(found)
     else:
@@ -60,13 +61,9 @@ def retention_of(keep: int | None, keep_days: int | None) -> Retention | None:
     return Retention(keep or 1, keep_days or 0) if keep or keep_days else None
 
 
-def remove(repository: Repository, names: list[str], retention: Retention | None = None) -> tuple[dict[str, Any], str]:
+def remove(repository: Repository, names: list[str], pruning: Pruning | None = None) -> tuple[dict[str, Any], str]:
     """Delete backups, and all unneeded files and changes; return the report for programs and for people."""
-    for name in names:
-        repository.forget(name)
-    swept = repository.sweep()
-    for archive in archives_at(repository.destination):
-        swept = Swept(*map(add, swept, archive.prune(repository.finished(), retention, time.time())))
+    swept = delete(repository, names, pruning)
     text = f"deleted {', '.join(names) or 'no backup'}; freed {mib(swept.size)} in {swept.files:,} files"
     if swept.versioned_size:
         text += f"; the bucket keeps {mib(swept.versioned_size)} as old versions until a lifecycle rule expires them"
@@ -88,9 +85,8 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
             f"{mib(found['bytes'])}, of which {mib(made.size)} in {made.files:,} files were uploaded"
         )
     if retention is not None and manifest.is_complete:
-        # An older backup may be dated later, by a wrong clock.
-        expired = [name for name in _expired(repository, retention) if name != manifest.name]
-        removed, text = remove(repository, expired, retention)
+        pruning = _planned(repository, retention)
+        removed, text = remove(repository, pruning.expired, pruning)
         found |= removed
         if not json_output:
             say(text)
@@ -137,18 +133,18 @@ def utc(seconds: float | None) -> str:
     return dt.datetime.fromtimestamp(seconds, dt.UTC).strftime("%Y-%m-%d %H:%M:%S")
 
 
-def _expired(repository: Repository, retention: Retention) -> list[str]:
-    expired, last_copies = retention.expired(repository.finished(), time.time())
-    for name, what in last_copies.items():
-        complain(f"keeping {name} until you delete it: it is the last copy of {what}")
-    if last_copies and archives_at(repository.destination):
-        complain("a last copy also keeps all archived changes since it was taken")
-    return expired
+def _planned(repository: Repository, retention: Retention) -> Pruning:
+    pruning = Pruning(repository, retention, time.time())
+    for name, what in pruning.last_copies.items():
+        complain(f"keeping {name}: it is the last copy of {what}; `backup delete` removes it")
+    if pruning.last_copies and pruning.superseded:
+        complain("a last copy also keeps the archived changes of its cluster since it was taken")
+    return pruning
 
 
 def _spans_from(manifest: Manifest, recoverable: list[Recoverable]) -> list[dict[str, Any]]:
     return [
-        {"archive": one.archive.name, "from_s": span.first_ms / 1000, "until_s": span.last_ms / 1000}
+        {"archive": one.ledger.name, "from_s": span.first_ms / 1000, "until_s": span.last_ms / 1000}
         for one in recoverable
         if one.base.name == manifest.name
         for span in one.spans

@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 import typer
 
 from crdtkv.admin.findings import answering
+from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
+from crdtkv.backup.selection import Purpose
 from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
@@ -82,7 +84,8 @@ def restore(
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
-    with cluster_time.following(clock), opened(places, name, cache, allow_incomplete, at, selected) as backup:
+    purpose = _run(cluster, datacenters, _rebuilding)
+    with cluster_time.following(clock), opened(places, name, cache, allow_incomplete, at, selected, purpose) as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
         find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
         outdated = _run(cluster, datacenters, find_outdated)
@@ -187,6 +190,10 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
     for problem in problems.values():
         complain(f"{problem}; restoring without it")
     return available
+
+
+async def _rebuilding(clients: dict[str, Client]) -> Purpose:
+    return Purpose(Identity.of(client.topology for client in clients.values()), rebuilds=True)
 
 
 async def _outdated(

@@ -7,15 +7,19 @@ from crdtkv.backup.repository import Repository
 from crdtkv.backup.uploading import Upload, Uploaded
 from crdtkv.cli.cluster.backup_places import transfer_progress
 from crdtkv.cli.output import complain
+from crdtkv.client.client import Client
+from crdtkv.client.internal import clock_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
-from crdtkv.ids import check_name
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.operations.survey import connected
 
 
-def name_or_time(name: str | None) -> str:
-    """Return the checked name of a new backup; by default, the current UTC time."""
-    return check_name("backup", name or time.strftime("%Y-%m-%dT%H%M%S", time.gmtime()))
+async def name_or_time(name: str | None, clients: dict[str, Client]) -> str:
+    """Return the name of a new backup; by default, the nodes' time in UTC."""
+    if name:
+        return name
+    clock = await clock_of(next(iter(clients.values())))
+    return time.strftime("%Y-%m-%dT%H%M%S", time.gmtime(clock.now_s()))
 
 
 async def upload(
@@ -28,8 +32,8 @@ async def upload(
     is_full: bool = False,
 ) -> Uploaded:
     """Back up some data centers. Raises the errors of `Upload.run`."""
-    chosen = name_or_time(name)
     async with connected(cluster, datacenters, wait_s) as clients:
+        chosen = await name_or_time(name, clients)
         live = await live_buckets(next(iter(clients.values())), cluster)
         buckets = {bucket: BucketConfig(**one.options) for bucket, one in live.items()}
         rate = cluster.repair.max_mib_per_s

@@ -17,6 +17,7 @@ import typer
 
 from crdtkv.backup.catalog import Catalog, Listing
 from crdtkv.backup.repository import repository_at
+from crdtkv.backup.selection import Purpose
 from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_follow import follow
@@ -88,7 +89,8 @@ def create(
     uploaded. If the command fails or is interrupted, run it again to resume.
     """
     to, name = _destination_and_name(place, to, name)
-    chosen = name_or_time(name)
+    if name:
+        check_name("backup", name)
     if to is not None:
         cluster, repository = load(config), repository_at(to, may_be_new=True)
         datacenters = [*(only(cluster, dc) if dc else cluster).datacenters]
@@ -96,10 +98,15 @@ def create(
         stored.conclude(repository, made, stored.retention_of(keep, keep_days), json_output)
         return
     stored.refuse_without_destination(keep=keep, keep_days=keep_days, full=full, allow_incomplete=allow_incomplete)
-    listing, kept = _with_clients(load(config), dc, lambda clients: Catalog(clients.values()).create(chosen))
-    if kept:
-        complain(f"backup {chosen!r} already existed on {kept} of the nodes: those copies were not updated")
-    _show(listing, json_output)
+
+    async def on_disks(clients: dict[str, Client]) -> Listing:
+        chosen = await name_or_time(name, clients)
+        listing, kept = await Catalog(clients.values()).create(chosen)
+        if kept:
+            complain(f"backup {chosen!r} already existed on {kept} of the nodes: those copies were not updated")
+        return listing
+
+    _show(_with_clients(load(config), dc, on_disks), json_output)
 
 
 def list_(
@@ -142,7 +149,7 @@ def verify(places: Places, name: OfName = None, json_output: Json = False, at: A
 
     Reads the whole backup. Exits with 0 if it has every write that a quorum acknowledged before it was taken.
     """
-    with opened(places, name, at=at) as backup:
+    with opened(places, name, at=at, purpose=Purpose(only_checks=True)) as backup:
         kinds = backup.live_keys()
         missing = backup.missing_writes()
         buckets, omitted = backup.buckets, backup.omitted_buckets

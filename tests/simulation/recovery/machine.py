@@ -25,13 +25,12 @@ from crdtkv.backup.destination import Directory
 from crdtkv.cli import app
 from crdtkv.client import host
 from crdtkv.errors import CrdtkvError
-from crdtkv.runtime import clock
+from crdtkv.runtime import clock, suspension
 from crdtkv.sim.actors.virtual_loop import VirtualLoop
 from crdtkv.sim.world.host import EPOCH_MS
 from crdtkv.sim.world.scheduler import Scheduler
 from crdtkv.sim.world.stored import violated
-
-from ..planting import replaced, together
+from tests.simulation.planting import replaced, together
 
 EPOCH_S = EPOCH_MS / 1000
 HANG_S = 400.0
@@ -125,6 +124,7 @@ class Machine:
                 replaced(time, "monotonic", self.loop.time),
                 replaced(clock, "monotonic_s", self.loop.time),
                 replaced(clock, "call_later", lambda loop, delay_s, act: loop.call_later(delay_s + 1e-6, act)),
+                replaced(suspension, "slept_s", float),
                 replaced(time, "sleep", self.sleep),
                 replaced(asyncio, "run", lambda work, **_: self.wait(work)),
                 replaced(os, "urandom", random.randbytes),

@@ -52,6 +52,10 @@ class Model:
             states = distinct([*states, *one.states, *one.applied_to(states)])
         return states
 
+    def reset(self, key, at_s, states):
+        """Let the writes after a time go on from one of some states."""
+        self.amend(key, at_s, at_s, lambda _: states)
+
     def amend(self, key, began_s, ended_s, change):
         """Enter a change that took effect at some moment of a period, before or after each write in that period."""
         history, amendment = self.histories[key], Version(began_s, ended_s, change, [])

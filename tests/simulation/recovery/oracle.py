@@ -15,8 +15,8 @@ from typing import NamedTuple
 from crdtkv.backup.uploading import Upload
 from crdtkv.sim.world.stored import violated
 from crdtkv.transfer.exporting import export_bucket
+from tests.simulation.planting import replaced
 
-from ..planting import replaced
 from .applications import BUCKETS, states_in
 from .model import Model, undone, visible, wrong_parts
 
@@ -126,7 +126,7 @@ class Oracle:
         for key in self._keys_in(buckets):
             window = None if done and _lists(done, key) else window_of(key)
             states = self.model.possible(key, window[0], min(window[1], lost_s)) if window else [None]
-            self.model.amend(key, lost_s, lost_s, lambda _, states=states: states)
+            self.model.reset(key, lost_s, states)
         self.check(what, buckets)
 
     def check(self, what, buckets=BUCKETS):
@@ -138,7 +138,7 @@ class Oracle:
                 found, ended_s = self._compare(what, bucket, (self.settled_s, self.now_s)), self.now_s
                 for key in self._keys_in([bucket]):
                     if self.applications.home_of(key) == name and self.model.histories[key][-1].ended_s <= began_s:
-                        self.model.amend(key, ended_s, ended_s, lambda _, state=found.get(key): [state or {}])
+                        self.model.reset(key, ended_s, [found.get(key, {})])
 
     def _keys_in(self, buckets):
         return [key for key in self.model.histories if key.bucket in buckets]

@@ -237,9 +237,12 @@ class Story:
             may_be_unpublished = any(one.began_s <= at_s <= one.ended_s + 1 for at_s in deaths_s for one in writes)
             return None if may_be_unpublished else (lost_s - ARCHIVED_S, lost_s)
 
-        attempts = [(("--at", "latest", *more), archived) for more in ((), ("--allow-incomplete",)) if self.is_archived]
-        attempts += [(("--name", name), lambda _: backup.window) for name in ("latest", backup.name)]
-        for source, window_of in attempts:
+        sources, window_of = [("--name", "latest"), ("--name", backup.name)], lambda _: backup.window
+        if self.is_archived:
+            consents = ((), ("--allow-incomplete",))
+            sources = [("--at", "latest", *name, *more) for name in ((), sources[1]) for more in consents]
+            window_of = archived
+        for source in sources:
             done = oracle.run("restore", *source, *selected, **self._interruption())
             done = oracle.run("restore", *source, *selected) if done.code not in (0, 2) else done
             if not done.code:

@@ -30,8 +30,8 @@ from crdtkv.storage.rows import TOPOLOGY
 from crdtkv.wire import subjects
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.messages import Hello
+from tests.simulation.planting import replaced, together
 
-from ..planting import replaced, together
 from .machine import Process
 
 EXAMPLE = yaml.safe_load((Path(__file__).parents[3] / "datacenters.yaml").read_text())
@@ -172,6 +172,8 @@ class Link:
         node.know_client(number, self._name)
         site.links[self._name] = self
         hello = Hello(site.config.cluster, node.place.datacenter, "node", node.place.node)
+        agreed_ms = node.wall_ms + node.core.parts.kernel.step.time.correction_ms
+        self._client.cluster_clock.heard(node.place.node, agreed_ms / 1000)
         self._client.step([LinkUp(self._dial.link, hello, self._ahead_s)])
 
     @property

@@ -23,7 +23,7 @@ def archiver_at(directory):
 @pytest.mark.asyncio
 async def test_a_second_archiver_stands_by_until_the_first_is_silent_and_then_fences_it(tmp_path, monkeypatch):
     now_ms = ms(1)
-    monkeypatch.setattr(archiving, "_now_ms", lambda: now_ms)
+    monkeypatch.setattr(archiving.Archiver, "_now_ms", lambda _: now_ms)
     first, second = archiver_at(tmp_path), archiver_at(tmp_path)
     first._take_over("1")
     with pytest.raises(InvalidRequest, match="another archiver is running"):

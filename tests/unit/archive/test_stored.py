@@ -1,5 +1,6 @@
 """The stored archive: which backup serves a time, what pruning leaves, and damage."""
 
+import os
 import time
 
 import pytest
@@ -9,7 +10,9 @@ from crdtkv.archive.ledger import Gap, Ledger, Series
 from crdtkv.backup.archive_objects import Archive
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import Manifest, NodeCopy
+from crdtkv.backup.pruning import Pruning, delete
 from crdtkv.backup.recovery import choose, recoverable_at
+from crdtkv.backup.repository import Repository
 from crdtkv.backup.retention import Retention
 from crdtkv.cli.cluster.backup_times import time_ms_of
 from crdtkv.errors import ConfigError, InvalidRequest, StorageError
@@ -66,23 +69,53 @@ def test_a_time_in_a_gap_is_refused_with_its_neighbors_unless_writes_may_be_miss
             replay(tmp_path, hours, warnings.append)
 
 
+def prune(directory, backups, retention, own_s=36_000):
+    repository = Repository(Directory(directory))
+    for one in backups:
+        repository.publish("run", one)
+    pruning = Pruning(repository, retention, own_s)
+    return delete(repository, pruning.expired, pruning)
+
+
+@pytest.mark.usefixtures("archive")
+@pytest.mark.parametrize("own_s", [36_000, 1e9])
+def test_a_period_keeps_the_older_backup_that_its_beginning_needs_whatever_the_local_clock(tmp_path, own_s):
+    prune(tmp_path, [backup(1.5), backup(3.5), backup(7.5)], Retention(days=5 / 24), own_s)
+    assert Repository(Directory(tmp_path)).names() == ["at3", "at7"]
+    assert replay(tmp_path, 5) == ("at3", b"34")
+
+
+@pytest.mark.usefixtures("archive")
+def test_a_backup_that_slow_clocks_have_dated_stays_the_newest_and_serves_no_time(tmp_path):
+    backups = [backup(1.5), backup(3.5), backup(2.5).model_copy(update={"after_ms": ms(3.5) + 1})]
+    assert [one.base.name for one in recoverable_at(Directory(tmp_path), backups)] == ["at1", "at3"]
+    prune(tmp_path, backups, Retention())
+    assert Repository(Directory(tmp_path)).names() == ["at2"]
+
+
+def test_the_last_changes_of_a_former_cluster_go_with_its_backups(archive, tmp_path):
+    archive.prune([])
+    os.utime(tmp_path / "archives/shop.json.gz", (0, 0))
+    assert (archive.prune([]).files, [*(tmp_path / "changes").iterdir()]) == (1, [])
+
+
 def test_pruning_follows_the_retention_although_a_backup_of_other_data_centers_stays(archive, tmp_path):
-    assert archive.prune(BACKUPS, None, 36_000).files == 0
-    assert archive.prune(BACKUPS, Retention(newest=2), 36_000).files == 2
+    assert archive.prune(BACKUPS).files == 0
+    assert prune(tmp_path, BACKUPS, Retention(newest=2)).files == 2
     assert replay(tmp_path, 5.5) == ("at3", b"34")
     with pytest.raises(ConfigError, match="no backup of the archive precedes"):
         replay(tmp_path, 2.5, print)
 
 
 def test_the_last_copy_of_a_lost_cluster_keeps_its_changes(archive, tmp_path):
-    archive.prune([backup(3.5, disk="lost"), backup(7.5, disk="new")], Retention(), 36_000)
+    prune(tmp_path, [backup(3.5, disk="lost"), backup(7.5, disk="new")], Retention())
     assert replay(tmp_path, 5.5) == ("at3", b"34")
 
 
 def test_without_backups_only_a_running_archiver_keeps_changes(archive, tmp_path):
-    assert archive.prune([], None, 36_000).files == 8
+    assert archive.prune([]).files == 8
     archive.append(archive.ledger().model_copy(update={"run": ""}), [])
-    assert (archive.prune([], None, 36_000).files, [*(tmp_path / "changes").iterdir()]) == (1, [])
+    assert (archive.prune([]).files, [*(tmp_path / "changes").iterdir()]) == (1, [])
 
 
 @pytest.mark.usefixtures("archive")

@@ -17,6 +17,8 @@ from crdtkv.backup.destination import PARTIAL, Directory, MissingObject, Stored
 from crdtkv.backup.manifest import BucketCopy, File, Manifest, NodeCopy
 from crdtkv.backup.repository import LEASE_S, RESERVED_S, TRUSTED_S, Repository, is_repository, repository_at
 from crdtkv.backup.retention import Retention
+from crdtkv.backup.selection import Purpose, Selection
+from crdtkv.backup.timelines import timelines_of
 from crdtkv.cli.cluster.backup_repository import remove, show_all
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import ConfigError, InvalidRequest, StorageError
@@ -199,13 +201,17 @@ def test_a_prune_at_any_moment_of_another_fails_neither() -> None:
     assert number > 5
 
 
+def latest_in(repository: Repository) -> Manifest:
+    return Selection(repository, (), Purpose(), print).named("latest")
+
+
 def test_a_damaged_manifest_hides_no_other(capsys: pytest.CaptureFixture[str]) -> None:
     memory, repository = with_unneeded_files()
     memory.objects["manifests/broken.json"] = b"", 0
     with pytest.raises(StorageError, match=r"broken\.json: the manifest is damaged"):
         show_all(repository, json_output=True)
     assert [one["name"] for one in json.loads(capsys.readouterr().out)] == ["kept"]
-    assert repository.manifest("latest", lambda _: None).name == "kept"
+    assert latest_in(repository).name == "kept"
 
 
 def test_a_manifest_that_the_file_system_cannot_read_hides_no_other(tmp_path: Path) -> None:
@@ -222,12 +228,12 @@ def test_the_latest_backup_is_the_newest_complete_one_unless_one_has_that_name()
     repository = Repository(Memory())
     for manifest in (manifest_of("z", at_s=1), manifest_of("m", at_s=2), manifest_of("a", at_s=3, is_complete=False)):
         repository.publish(RUN, manifest)
-    assert repository.manifest("latest").name == "m"
+    assert latest_in(repository).name == "m"
     repository.publish(RUN, manifest_of("foreign", cluster="other"))
     with pytest.raises(ConfigError, match="has backups of main, other"):
-        repository.manifest("latest")
+        latest_in(repository)
     repository.publish(RUN, manifest_of("latest"))
-    assert repository.manifest("latest").name == "latest"
+    assert latest_in(repository).name == "latest"
 
 
 def test_a_long_sweep_renews_its_mark() -> None:
@@ -308,10 +314,10 @@ def test_only_complete_backups_of_the_same_data_replace_older_ones() -> None:
         manifest_of("other", at_s=0, cluster="other"),
         *(manifest_of(f"day{day}", at_s=day * DAY_S, is_complete=day != 4) for day in (1, 2, 3, 4)),
     ]
-    assert Retention(newest=2).expired(backups, 5 * DAY_S) == (["day1"], {})
-    assert Retention(newest=1).expired(backups, 0) == (["day2", "day1"], {})
-    assert Retention(days=3.5).expired(backups, 5 * DAY_S) == (["day1"], {})
-    assert Retention(days=1).expired(backups, 100 * DAY_S) == (["day2", "day1"], {})
+    assert Retention(newest=2).expired(timelines_of(backups), 5 * DAY_S) == (["day1"], {})
+    assert Retention(newest=1).expired(timelines_of(backups), 0) == (["day2", "day1"], {})
+    assert Retention(days=3.5).expired(timelines_of(backups), 5 * DAY_S) == (["day1"], {})
+    assert Retention(days=1).expired(timelines_of(backups), 100 * DAY_S) == (["day2", "day1"], {})
 
 
 def with_buckets(**included: bool) -> dict[str, object]:
@@ -339,7 +345,7 @@ IN_US = NodeCopy(node="us-1", datacenter="us", epoch=1, version="0.4.0", made_at
 )
 def test_retention_keeps_the_last_copy_and_no_earlier_one(before: dict, after: dict, preserved: str) -> None:
     backups = [manifest_of(f"day{day}", at_s=day, **(before if day < 3 else after)) for day in (1, 2, 3, 4)]
-    expired, last_copies = Retention(newest=1).expired(backups, 0)
+    expired, last_copies = Retention(newest=1).expired(timelines_of(backups), 0)
     assert expired == (["day3", "day1"] if preserved else ["day3", "day2", "day1"])
     assert last_copies.get("day2", "").startswith(preserved)
 

@@ -249,7 +249,7 @@ def test_checkpoints_of_killed_commands_are_few_and_go_away(tmp_path: Path) -> N
         copy.mkdir()
         return {"node": "eu-1"}
 
-    uploads = Uploads(tmp_path, checkpoint)
+    uploads = Uploads(tmp_path, checkpoint, time.time)
     for number in range(STAGED_MAX + 2):
         assert json.loads(uploads.carry_out("stage", f"run{number}")) == {"node": "eu-1", "files": []}
         os.utime(tmp_path / "uploads" / f"run{number}", (0, number))

@@ -1,0 +1,49 @@
+"""Finds the buckets that were backed up after a loss and before its repair, so that `latest` would lack their data.
+
+A schedule or an archiver may back up a cluster that has begun on empty disks, or has accepted the loss of a shard. The
+backups show only that enough disks were exchanged for that. So this is a reason to ask, and lapses after two days.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.timelines import GONE_AFTER_MS, Timeline
+from crdtkv.config.model import BucketConfig
+
+
+class Emptied(NamedTuple):
+    """Some buckets, and the last backup from `before` their loss."""
+
+    before: Manifest
+    buckets: list[str]
+
+
+def emptied_in(line: Timeline, timelines: Sequence[Timeline]) -> Iterator[Emptied]:
+    """Yield the recent losses in a timeline and at its beginning that no restore is known to have followed."""
+    newest = line.newest()
+    if newest.restored_buckets is None:
+        return
+    earlier = [one for one in timelines if one.cluster == line.cluster and one.first_ms < line.first_ms]
+    inherited = [max(earlier, key=lambda one: one.last_ms).newest(line.first_ms)] if earlier else []
+    backups = [one for one in (*inherited, *line.backups) if one.is_complete]
+    for number, before in enumerate(backups, 1):
+        after = next((one for one in backups[number:] if one.identity.disks.keys() & before.identity.disks), None)
+        if after is None or line.last_ms - after.order[0] > GONE_AFTER_MS:
+            continue
+        repaired = {*newest.restored_buckets, *newest.dropped_buckets}
+        if not newest.identity.has_other_life_than(before.identity):
+            repaired.difference_update(before.restored_buckets or ())
+        lost = [name for name, one in before.buckets.items() if _may_be_lost(one.options, before, after)]
+        if buckets := [name for name in lost if name not in repaired]:
+            yield Emptied(before, buckets)
+
+
+def _may_be_lost(bucket: BucketConfig, before: Manifest, after: Manifest) -> bool:
+    """Return whether each data center of a bucket has exchanged all its disks, or as many as a key has replicas."""
+    factors, is_lost = {node.datacenter: node.replication_factor for node in after.nodes}, []
+    for name in filter(bucket.placement.includes, before.identity.disks.keys() & after.identity.disks):
+        old, new = {*before.identity.disks[name]}, {*after.identity.disks[name]}
+        exchanged = min(len(old - new), len(new - old))
+        is_lost.append(old.isdisjoint(new) or exchanged >= (bucket.replication_factor or factors[name]))
+    return bool(is_lost) and all(is_lost)

@@ -1,0 +1,141 @@
+"""`Selection`: which data at a destination `--name` and `--at` stand for.
+
+A name or a time is taken as it is. `latest` leaves the choice to the command, which must not pass over newer data in
+silence: once applications have written to a rebuilt bucket, no second restore can put that right.
+"""
+
+import math
+from collections.abc import Callable, Collection
+from typing import NamedTuple
+
+from crdtkv.archive.accounting import SKEW_MS
+from crdtkv.archive.identity import Identity
+from crdtkv.backup.archive_objects import ledgers_at
+from crdtkv.backup.emptied import emptied_in
+from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.recovery import Recoverable, choose, recoverable_at, recoverable_in
+from crdtkv.backup.repository import LATEST, Repository
+from crdtkv.backup.timelines import in_service, timelines_of
+from crdtkv.backup.times import shown_time
+from crdtkv.errors import ConfigError
+from crdtkv.wire.archive_marks import RESOLUTION_MS
+
+
+class Purpose(NamedTuple):
+    """What a command does with the data: it writes to a `cluster`, whose buckets it `rebuilds`, or `only_checks`."""
+
+    cluster: Identity | None = None
+    rebuilds: bool = False
+    only_checks: bool = False
+
+
+class Selected(NamedTuple):
+    """A backup, and the `changes` to replay on it up to `at_ms`, if any."""
+
+    backup: Manifest
+    changes: Recoverable | None = None
+    at_ms: int = 0
+
+
+class Selection:
+    """The choices for some `buckets` (all) at a destination, as it is now; `note` takes messages.
+
+    Methods raise `ConfigError` if there is no such data or it is ambiguous, and `StorageError`.
+    """
+
+    def __init__(
+        self, repository: Repository, buckets: Collection[str], purpose: Purpose, note: Callable[[str], None]
+    ) -> None:
+        self._repository = repository
+        self._buckets = buckets
+        self._purpose = purpose
+        self._note = note
+
+    def named(self, name: str | None) -> Manifest:
+        """Return a backup; without a name, the only one. `LATEST` prefers a complete one."""
+        if name == LATEST and name not in self._repository.names() and (backups := self.backups_for(name, None)):
+            return max(reversed(backups), key=lambda one: one.is_complete)
+        return self._repository.manifest(name)
+
+    def backups_for(self, name: str | None, at_ms: int | None) -> list[Manifest]:
+        """Return the backup of a name, or else those of the cluster that is meant for a time (None: the latest)."""
+        if name not in (None, LATEST):
+            return [self._repository.manifest(name)]
+        destination, until_ms = self._repository.destination, math.inf if at_ms is None else at_ms
+        timelines = timelines_of(self._repository.finished(self._note), [*ledgers_at(destination, self._note).values()])
+        if len(clusters := sorted({one.cluster for one in timelines})) > 1:
+            raise ConfigError(f"{destination.shown} has backups of {', '.join(clusters)}: pass --name with a full name")
+        if not timelines:
+            return []
+        meant = in_service(timelines, until_ms, self._purpose.cluster)
+        if len(meant) > 1 and not self._purpose.only_checks:
+            choices = "; ".join(f"--name {_described(one.newest(until_ms))}" for one in meant)
+            raise ConfigError(
+                f"several clusters named {clusters[0]} may have been in service, and one may be a rehearsal. "
+                f"Choose one by its backup, which --at can continue from: {choices}"
+            )
+        line = max(meant, key=lambda one: one.last_ms)
+        for other in timelines:
+            if other.first_ms <= until_ms and other.newest(until_ms).order > line.newest(until_ms).order:
+                self._note(f"ignoring backup {_described(other.newest(until_ms))}, which is of another cluster")
+        if at_ms is None and self._purpose.rebuilds:
+            for before, buckets in emptied_in(line, timelines):
+                if lost := [name for name in buckets if name in self._buckets or not self._buckets]:
+                    raise ConfigError(
+                        f"the latest backup may lack keys of bucket {', '.join(lost)}, whose disks were lost or "
+                        f"replaced. For the data from before that, pass --name {before.name}; if nothing was lost or "
+                        f"it has been restored, pass --name {line.newest().name}. --at can continue from either"
+                    )
+        return line.backups
+
+    def at(self, backups: list[Manifest], at_ms: int | None, may_be_incomplete: bool) -> Selected:
+        """Return the data at a time (None: the latest), from the result of `backups_for`."""
+        found = recoverable_at(self._repository.destination, backups)
+        if at_ms is None and found and not self._purpose.only_checks and (newer := self._after(found, backups)):
+            self._note(f"backup {newer.name} is later than the end of the archive, so it is the latest data")
+            return Selected(newer)
+        source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)
+        if at_ms is None and not may_be_incomplete:
+            self._check_end(found, chosen_ms)
+            if self._purpose.rebuilds:  # the writes since the nodes' last reports
+                chosen_ms = max(chosen_ms, min(chosen_ms + RESOLUTION_MS, source.ledger.last_ms))
+        self._note(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
+        return Selected(next(one for one in backups if one.name == source.base.name), source, chosen_ms)
+
+    def archived_after(self, backup: Manifest) -> int:
+        """Return how far an archive goes on beyond a backup that a new cluster is rebuilt from, or else 0."""
+        own = self._purpose.cluster
+        if not (own and self._purpose.rebuilds) or own.matches(backup.identity):
+            return 0
+        found = recoverable_in(ledgers_at(self._repository.destination, lambda _: None), [backup])
+        last_ms = max([one.ledger.last_ms for one in found], default=0)
+        return last_ms if last_ms > backup.period_ms[1] + RESOLUTION_MS else 0
+
+    def _after(self, found: list[Recoverable], backups: list[Manifest]) -> Manifest | None:
+        """Return the newest backup that has all that the archives have, if any."""
+        ledger = max((one.ledger for one in found), key=lambda one: one.last_ms)
+        for one in reversed(backups):
+            replication_ms = SKEW_MS if ledger.memberships.keys() - one.complete_datacenters else 0
+            omitted = [name for name in one.omitted_buckets if name in self._buckets or not self._buckets]
+            if one.is_complete and not omitted and one.period_ms[0] > ledger.last_ms + replication_ms:
+                return one
+        return None
+
+    def _check_end(self, found: list[Recoverable], exact_ms: int) -> None:
+        """Refuse to write the data of the last exact time if an archive has later writes."""
+        last = max(found, key=lambda one: one.ledger.last_ms)
+        if last.ledger.last_ms <= exact_ms + RESOLUTION_MS:
+            return
+        until = shown_time(last.ledger.last_ms)
+        if self._purpose.cluster and last.has_writes_after(exact_ms + RESOLUTION_MS, self._buckets):
+            raise ConfigError(
+                f"nothing was written: the archive has writes until {until}, but may lack some after "
+                f"{shown_time(exact_ms)} ({last.obstacle_after(exact_ms)}). To take all that it has, pass "
+                f"--allow-incomplete; to give up the later writes, pass --at {shown_time(exact_ms)}"
+            )
+        self._note(f"the archive goes on to {until} with gaps: see --allow-incomplete")
+
+
+def _described(backup: Manifest) -> str:
+    addresses = [address for some in backup.identity.addresses.values() for address in some]
+    return f"{backup.name} (from {addresses[0]!r})" if addresses else backup.name

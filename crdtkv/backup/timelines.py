@@ -1,0 +1,92 @@
+"""`Timeline`: the backups and archives of one cluster, among those of others with the same name.
+
+A rebuild and a rehearsal both begin a new timeline. They differ only in whether the original goes on:
+
+    real       b---b---b---b---x              b: a backup    x: the cluster is lost
+    rehearsal        b
+    rebuilt                      b---b---b
+
+A command that works on a cluster takes that cluster's timeline. Any other one takes the timeline that was in service,
+and refuses if the destination does not show which one that was.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+
+from crdtkv.archive.identity import Identity
+from crdtkv.archive.ledger import Ledger
+from crdtkv.archive.spans import spans_of
+from crdtkv.backup.manifest import Manifest
+
+#: With daily backups, a cluster is taken to be gone once another one has outlasted it by this much.
+GONE_AFTER_MS = 2 * 86_400_000
+
+
+@dataclass(eq=False)
+class Timeline:
+    """A cluster is known to have run from `first_ms` to `last_ms`, and was archived until `archived_ms` (0: never)."""
+
+    cluster: str
+    identity: Identity
+    #: The oldest first.
+    backups: list[Manifest] = field(default_factory=list)
+    first_ms: float = math.inf
+    last_ms: int = 0
+    archived_ms: int = 0
+
+    def newest(self, at_ms: float = math.inf) -> Manifest:
+        """Return the newest backup, preferring a complete one from before a time."""
+        return max(reversed(self.backups), key=lambda one: (one.is_complete, one.period_ms[1] <= at_ms))
+
+    def has_replaced(self, other: "Timeline") -> bool:
+        """Return whether this cluster began after the end of another one, at its addresses."""
+        return other.last_ms < self.first_ms and self.identity.is_in_place_of(other.identity)
+
+    def succeeds(self, other: "Timeline") -> bool:
+        """Return whether another cluster had ended before this one began. Its archive would have gone on otherwise."""
+        was_watched = other.archived_ms >= other.newest().period_ms[0]
+        return self.has_replaced(other) or (was_watched and other.last_ms < self.first_ms)
+
+    def rehearses(self, other: "Timeline") -> bool:
+        """Return whether this cluster only took backups for a short while, and another one ran before and after."""
+        ended_ms = self.backups[-1].period_ms[1]
+        is_brief = not self.archived_ms and ended_ms - self.first_ms < GONE_AFTER_MS
+        return is_brief and other.first_ms < self.first_ms and ended_ms < other.last_ms
+
+
+def timelines_of(manifests: Iterable[Manifest], ledgers: Sequence[Ledger] = ()) -> list[Timeline]:
+    """Return the timelines that have backups, in the order in which they began."""
+    found: list[Timeline] = []
+
+    def entered(cluster: str, identity: Identity, first_ms: int, last_ms: int) -> Timeline:
+        matching = [one for one in found if one.cluster == cluster and one.identity.matches(identity)]
+        line = min(matching, key=lambda one: one.first_ms, default=Timeline(cluster, identity))
+        if not matching:
+            found.append(line)
+        line.identity |= identity
+        line.first_ms, line.last_ms = min(line.first_ms, first_ms), max(line.last_ms, last_ms)
+        return line
+
+    for ledger in ledgers:
+        if ledger.identity.disks:
+            line = entered(ledger.cluster, ledger.identity, ledger.identified_ms, ledger.polled_ms)
+            line.archived_ms = max(line.archived_ms, ledger.polled_ms)
+    for one in sorted(manifests, key=lambda one: one.order, reverse=True):  # the newer, the more is recorded
+        # An archive of release 0.5.0 has no identity, but no cluster can change all its disks without a gap in it.
+        spans = [span for ledger in ledgers if (base := one.as_base(ledger)) for span in spans_of(ledger, base, 0)]
+        last_ms = max([one.order[0], one.period_ms[1], *(span.last_ms for span in spans)])
+        entered(one.cluster, one.identity, one.order[0], last_ms).backups.insert(0, one)
+    return sorted((line for line in found if line.backups), key=lambda line: line.first_ms)
+
+
+def in_service(timelines: Sequence[Timeline], at_ms: float, own: Identity | None) -> list[Timeline]:
+    """Return the timelines that may be meant for a time, by a command that works on its `own` cluster, or on none."""
+    usable = [one for one in timelines if one.newest().is_complete] or timelines
+    begun = [one for one in usable if one.first_ms <= at_ms] or usable[:1]
+    if own and (mine := [one for one in begun if one.identity.matches(own)]):
+        return [max(mine, key=lambda one: one.last_ms)]
+    real = [one for one in begun if not any(map(one.rehearses, timelines))] or begun
+    gone_ms = min(at_ms, max(one.last_ms for one in real)) - GONE_AFTER_MS
+    ends_ms = [one.last_ms for one in real if any(other is not one and other.succeeds(one) for other in real)]
+    return [one for one in real if one.last_ms > max([gone_ms, *ends_ms])] or [real[-1]]

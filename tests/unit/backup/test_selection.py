@@ -1,0 +1,113 @@
+"""Which cluster's backup `latest` stands for, and whose backups an archive continues."""
+
+import pytest
+
+from crdtkv.archive.identity import Identity
+from crdtkv.archive.ledger import Gap, Ledger, Series, Source
+from crdtkv.backup.archive_objects import Archive, bases_of
+from crdtkv.backup.destination import Directory
+from crdtkv.backup.manifest import BucketCopy
+from crdtkv.backup.pruning import Pruning
+from crdtkv.backup.repository import Repository
+from crdtkv.backup.retention import Retention
+from crdtkv.backup.selection import Purpose, Selection
+from crdtkv.config.model import BucketConfig
+from crdtkv.errors import ConfigError
+from tests.unit.archive.test_stored import backup, ms
+
+
+def cluster(disks, address, life):
+    return Identity(disks={"eu": [*disks]}, addresses={"eu": [address]}, lives=[life])
+
+
+REAL, CLONE = cluster("abcd", "main:1", "1"), cluster("abcd", "spare:1", "1")
+SPARE, REBUILT = cluster("efgh", "spare:1", "2"), cluster("ijkl", "main:1", "3")
+READING, REBUILDING = Purpose(), Purpose(cluster("wxyz", "main:1", "4"), rebuilds=True)
+
+
+def of(origin, hours, restored=()):
+    buckets = {"orders": BucketCopy(options=BucketConfig(), is_included=True)}
+    recorded = {"origin": origin, "buckets": buckets, "restored_buckets": [*restored]}
+    return backup(hours, disk=origin.disks["eu"][0]).model_copy(update=recorded)
+
+
+def archived(hours, **fields):
+    series = Series(number=1, run="0", replicated_ms={}, began_ms=0, first_ms=0, last_ms=ms(hours))
+    return Ledger(cluster="shop", until_ms=ms(hours), polled_ms=ms(hours), series=[series], **fields)
+
+
+@pytest.fixture
+def stored(tmp_path):
+    def store(*backups, ledger=None):
+        repository = Repository(Directory(tmp_path))
+        for one in backups:
+            repository.publish("run", one)
+        if ledger:
+            Archive(repository.destination, "shop").append(ledger, [])
+        return repository
+
+    return store
+
+
+def latest(repository, purpose=READING):
+    return Selection(repository, (), purpose, print).named("latest").name
+
+
+def base_at(repository, hours):
+    selection, at_ms = Selection(repository, (), READING, print), hours and ms(hours)
+    return selection.at(selection.backups_for(None, at_ms), at_ms, False).backup.name
+
+
+@pytest.mark.parametrize("spare", [SPARE, CLONE])
+def test_a_rehearsal_is_ignored_once_the_real_archive_has_outlasted_it(stored, spare):
+    repository = stored(of(REAL, 1), of(spare, 2, ["orders"]), ledger=archived(4, identity=REAL))
+    assert (latest(repository, REBUILDING), base_at(repository, 3)) == ("at1", "at1")
+
+
+@pytest.mark.parametrize("spare", [SPARE, CLONE])
+def test_without_an_archive_only_its_own_cluster_knows_a_rehearsal_from_a_rebuild(stored, spare):
+    repository = stored(of(REAL, 1), of(REAL, 2), of(spare, 3, ["orders"]))
+    with pytest.raises(ConfigError, match=r"--name at2 \(from 'main:1'\); --name at3"):
+        latest(repository, REBUILDING)
+    assert (latest(repository, Purpose(REAL)), latest(repository, Purpose(only_checks=True))) == ("at2", "at3")
+    assert Pruning(repository, Retention(newest=2), 1e9).expired == []
+    assert latest(stored(of(spare, 51, ["orders"])), REBUILDING) == "at51"
+
+
+@pytest.mark.parametrize(("new", "ledger"), [(REBUILT, None), (SPARE, archived(2, identity=REAL))])
+def test_a_rebuilt_cluster_continues_in_the_same_destination(stored, new, ledger):
+    assert latest(stored(of(REAL, 1), of(new, 3, ["orders"]), ledger=ledger), REBUILDING) == "at3"
+
+
+@pytest.mark.parametrize("new", [REBUILT, cluster("aijk", "main:1", "1")], ids=["empty cluster", "lost shard"])
+def test_a_backup_between_a_loss_and_its_restore_is_not_the_latest_and_displaces_none(stored, new):
+    repository = stored(of(REAL, 1), of(new, 2))
+    with pytest.raises(ConfigError, match=r"keys of bucket orders.*before that, pass --name at1"):
+        latest(repository, Purpose(new, rebuilds=True))
+    assert Pruning(repository, Retention(), 1e9).expired == []
+
+
+@pytest.mark.parametrize("disks", ["abij", "a", "abcdefg"], ids=["two replaced", "shrunk", "grown"])
+def test_a_change_of_nodes_is_no_loss(stored, disks):
+    assert latest(stored(of(REAL, 1), of(cluster(disks, "main:1", "1"), 2)), REBUILDING) == "at2"
+
+
+def test_a_backup_after_the_end_of_the_archive_is_the_latest_data(stored):
+    assert base_at(stored(of(REAL, 1), of(REAL, 5), ledger=archived(2, identity=REAL)), None) == "at5"
+
+
+def test_a_rebuild_from_a_backup_alone_learns_of_the_archive(stored):
+    repository = stored(of(REAL, 1), ledger=archived(2, identity=REAL))
+    found = [Selection(repository, (), one, print).archived_after(of(REAL, 1)) for one in (REBUILDING, READING)]
+    assert found == [ms(2), 0]
+
+
+def test_an_archive_of_0_5_0_serves_each_cluster_that_it_has_followed_and_no_rehearsal(stored):
+    backups = [backup(1, disk="lost"), backup(2, disk="spare"), backup(6, disk="a"), backup(7, disk="other")]
+    source = Source(datacenter="eu", until_ms=0, heard_ms=0)
+    ledger = archived(9, losses=[Gap(ms(4), ms(5), "rebuilt")], sources={"eu-1": source})
+    repository = stored(*backups, ledger=ledger)
+    assert [base_at(repository, hours) for hours in (3, 8, None)] == ["at1", "at6", "at6"]
+    ledger.identify(REAL, ms(9))
+    assert [base_at(stored(ledger=ledger), hours) for hours in (3, 8, None)] == ["at1", "at6", "at6"]
+    assert "at7" not in [one.name for one in bases_of(ledger, backups)]
