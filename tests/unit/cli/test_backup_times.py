@@ -1,0 +1,41 @@
+"""A time is read as it was meant, or refused."""
+
+import pytest
+
+from crdtkv.backup.times import shown_time
+from crdtkv.cli.cluster.backup_times import time_ms_of
+from crdtkv.client.cluster_clock import ClusterClock
+from crdtkv.errors import InvalidRequest
+from crdtkv.transfer import cluster_time
+
+DAY = "2026-03-08"
+AMBIGUOUS = (
+    " 14.45| 14,5|T14:45.30|T1445.5|-14-15|_09-05| 14:45-15| 14:00-14:30| 09:00-09:05|+01:00|+01|-05:00|T14:45+05.30"
+    "|T14:45+01:75|T02:45p+01:00|T14:455Z| 14:45+01:00 UTC"
+)
+AT_14 = (
+    "T14| 14.00|_14-00|-14:00|-1400|_140000|t14:00z| 14:00 Z|T14:00:00,0004|T14:00:00.000000001Z| 15:00:00 +0100"
+    "|T15+01|T09-05:00| 09:00:00-05| 09:00-05|T10:30-03:30|T19:45+05:45| 14:00:00 +0000 UTC|+14:00:00|-09:00-05:00"
+)
+
+
+@pytest.mark.parametrize(
+    "text", [*(DAY + one for one in AMBIGUOUS.split("|")), "20260308101500Z", "1M ago", "1m2d ago"]
+)
+def test_an_ambiguous_time_is_refused(text):
+    with pytest.raises(InvalidRequest, match=r"^--until "):
+        time_ms_of(text, "--until")
+
+
+@pytest.mark.parametrize("text", [*(DAY + one for one in AT_14.split("|")), "20260308T140000Z", "2026-W10-7T14:00"])
+def test_other_spellings_are_read(text):
+    assert shown_time(time_ms_of(text)) == f"{DAY}T14:00:00.000Z"
+
+
+@pytest.mark.parametrize("text", ["90m ago", "1H30M ago", "90M AGO", "90 Minutes ago", "1.5h ago"])
+def test_a_relative_time_counts_back_from_that_of_the_nodes(text, capsys):
+    clock = ClusterClock()
+    clock.follow(lambda: time_ms_of(DAY) / 1000)
+    with cluster_time.following(clock):
+        assert shown_time(time_ms_of(text)) == "2026-03-07T22:30:00.000Z"
+    assert not capsys.readouterr().err
