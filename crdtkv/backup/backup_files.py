@@ -7,9 +7,7 @@ began is there if enough replicas are (`missing_writes`).
 
 import contextlib
 import json
-import time
 from bisect import bisect_right
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import reduce
 from itertools import chain, islice
@@ -21,7 +19,6 @@ from crdtkv.admin.node_status import NodeStatus
 from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.repository import LATEST
-from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.config.buckets import in_force_over
 from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry
@@ -269,12 +266,6 @@ class Backup(NamedTuple):
         """Return all that `read` merges from a storage key on, as `NodeBackup.read` does."""
         generations = self.generations
         return [pages for node in self.nodes for pages in node.read(start, generations)]
-
-    def live_keys(self) -> Counter[tuple[str, str]]:
-        """Read everything; return the number of unexpired keys by bucket and type."""
-        now = from_wall_ms(int(time.time() * 1000))
-        keys = (parse_identity(identity) for identity, entry in self.read() if not entry.at(now).is_tombstone)
-        return Counter((key.bucket, key.type_tag) for key in keys)
 
     def select(self, buckets: Collection[str], prefix: bytes, may_be_incomplete: bool) -> Iterator[tuple[bytes, Entry]]:
         """Check a selection, then return its entries as `read` does.

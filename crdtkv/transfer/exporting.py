@@ -6,12 +6,10 @@ A file is replaced only by a complete export.
 import contextlib
 import os
 import sys
-import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.expiring import cutoff_s_of
 from crdtkv.client.values import shown_key
@@ -20,6 +18,7 @@ from crdtkv.encoding import strict_json
 from crdtkv.errors import StorageError
 from crdtkv.ids import parse_identity
 from crdtkv.storage.files import replacing
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.records import CUTOFF, Record, record_of, with_cutoff
 
 
@@ -45,7 +44,7 @@ def export_entries(entries: Iterable[tuple[bytes, Entry]], file: Path | None) ->
     counts = {"exported": 0, "expired": 0}
     with exporting_to(file) as write:
         for identity, stored in entries:
-            entry = stored.at(from_wall_ms(int(time.time() * 1000)))
+            entry = cluster_time.visible(stored)
             counts["expired" if entry.is_tombstone else "exported"] += 1
             if not entry.is_tombstone:
                 record = record_of(shown_key(parse_identity(identity).key), entry.state, entry.expiries)

@@ -1,12 +1,17 @@
-"""The times in options of the `backup` verbs, such as `--at`."""
+"""Times in the `backup` verbs: options such as `--at`, and a notice wherever the local clock decides a result."""
 
 import re
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Annotated
 
 import typer
 
 from crdtkv.backup.repository import LATEST
+from crdtkv.backup.times import shown_time
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.cli.output import complain
+from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InvalidRequest
 from crdtkv.transfer import cluster_time
 
@@ -64,7 +69,29 @@ def time_ms_of(text: str, option: str = "--at") -> int | None:
         raise InvalidRequest(f"{option} must be {forms}, not {text!r:.80}")
     if is_ambiguous:
         raise InvalidRequest(f"{option} {text!r:.80} is ambiguous: write it {forms}")
+    if words.endswith(" ago") and not cluster_time.is_known():
+        _tell_of_clock(f"{option} {text!r:.80} counts back")
     return round(1_000_000 * at.replace(tzinfo=at.tzinfo or UTC).timestamp()) // 1000
+
+
+def noting_expiries(entries: Iterable[tuple[bytes, Entry]], made_at_s: float) -> Iterator[tuple[bytes, Entry]]:
+    """Pass on the entries of a backup, then say how many have lost values since it was made, by the local clock.
+
+    Without a cluster, nothing tells a fast clock from an old backup.
+    """
+    count, made_at = 0, from_wall_ms(int(1000 * made_at_s))
+    for identity, entry in entries:
+        yield identity, entry
+        now = from_wall_ms(int(1000 * cluster_time.now_s()))
+        if now > made_at and entry.state_at(now) is not entry.state and entry.at(now) != entry.at(made_at):
+            count += 1
+    if count:
+        _tell_of_clock(f"values of {count:,} keys are left out, because they have expired since the backup")
+
+
+def _tell_of_clock(what: str) -> None:
+    now = shown_time(int(1000 * cluster_time.now_s()))
+    complain(f"{what} by this machine's clock, which shows {now}: if that is wrong, set it and run this again")
 
 
 def _seconds_in(unit: str) -> int:

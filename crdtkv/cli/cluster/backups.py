@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import os
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Annotated, TypeVar
@@ -23,7 +24,7 @@ from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_follow import follow
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_restore import abandon, restore
-from crdtkv.cli.cluster.backup_times import At
+from crdtkv.cli.cluster.backup_times import At, noting_expiries
 from crdtkv.cli.cluster.backup_undelete import undelete
 from crdtkv.cli.cluster.backup_upload import name_or_time, upload
 from crdtkv.cli.data.progress import report
@@ -35,7 +36,8 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import InvalidRequest
-from crdtkv.ids import DEFAULT_BUCKET, check_name
+from crdtkv.ids import DEFAULT_BUCKET, check_name, parse_identity
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.exporting import export_entries
 
 T = TypeVar("T")
@@ -150,7 +152,9 @@ def verify(places: Places, name: OfName = None, json_output: Json = False, at: A
     Reads the whole backup. Exits with 0 if it has every write that a quorum acknowledged before it was taken.
     """
     with opened(places, name, at=at, purpose=Purpose(only_checks=True)) as backup:
-        kinds = backup.live_keys()
+        entries = noting_expiries(backup.read(), backup.made_at_s)
+        live = (parse_identity(identity) for identity, entry in entries if not cluster_time.visible(entry).is_tombstone)
+        kinds = Counter((key.bucket, key.type_tag) for key in live)
         missing = backup.missing_writes()
         buckets, omitted = backup.buckets, backup.omitted_buckets
     nodes = [[node.name, node.datacenter, node.node, node.entries, node.about.get("version")] for node in backup.nodes]
@@ -197,7 +201,8 @@ def export(
         raise InvalidRequest(f"--bucket must name one bucket, not {', '.join(bucket)}: export each to its own file")
     began = time.monotonic()
     with opened(places, name, cache, allow_incomplete, at, bucket) as backup:
-        counts = export_entries(backup.select(bucket, os.fsencode(prefix), allow_incomplete), to)
+        entries = backup.select(bucket, os.fsencode(prefix), allow_incomplete)
+        counts = export_entries(noting_expiries(entries, backup.made_at_s), to)
     report(False, time.monotonic() - began, counts)
 
 

@@ -1,8 +1,12 @@
-"""A time is read as it was meant, or refused."""
+"""A time is read as it was meant, or refused; the local clock decides nothing in silence."""
+
+import time
 
 import pytest
 
+import crdtkv.sync
 from crdtkv.backup.times import shown_time
+from crdtkv.cli.cluster import backups
 from crdtkv.cli.cluster.backup_times import time_ms_of
 from crdtkv.client.cluster_clock import ClusterClock
 from crdtkv.errors import InvalidRequest
@@ -39,3 +43,24 @@ def test_a_relative_time_counts_back_from_that_of_the_nodes(text, capsys):
     with cluster_time.following(clock):
         assert shown_time(time_ms_of(text)) == "2026-03-07T22:30:00.000Z"
     assert not capsys.readouterr().err
+
+
+def test_a_relative_time_without_a_cluster_names_the_clock(capsys, monkeypatch):
+    monkeypatch.setattr(time, "time", lambda: 3600)
+    assert time_ms_of("10m ago") == 3_000_000
+    assert "this machine's clock, which shows 1970-01-01T01:00:00.000Z" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", [backups.export, backups.verify])
+def test_values_that_only_the_local_clock_has_expired_are_reported(command, tmp_path, capsys, monkeypatch):
+    with crdtkv.sync.embedded(tmp_path) as kv:
+        kv.put("whole", 1, ttl=3600)
+        kv.put("later", 1, ttl=36_000)
+        kv.set("part").add("stays")
+        kv.set("part").add("goes", ttl=3600)
+    command([str(tmp_path / "db")])
+    assert "clock" not in capsys.readouterr().err
+    fast_s = time.time() + 7200
+    monkeypatch.setattr(time, "time", lambda: fast_s)
+    command([str(tmp_path / "db")])
+    assert "values of 2 keys are left out" in capsys.readouterr().err
