@@ -210,8 +210,9 @@ class Backup(NamedTuple):
         described = {name: BucketConfig(**options) for name, options in self.nodes[0].about.get("buckets", {}).items()}
         catalog = self.catalog
         managed = {definition.name for definition in catalog}
+        is_embedded = isinstance(self.nodes[0], EmbeddedStore)
         return {
-            name: SavedBucket(options, name in managed, name in managed or name in described)
+            name: SavedBucket(options, name in managed, name in managed or name in described, is_embedded)
             for name, options in sorted(in_force_over(placed | described, catalog).items())
         }
 

@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -125,3 +126,60 @@ def test_a_manifest_has_only_the_options_that_earlier_releases_accept(grace_s):
     )
     assert sorted(json.loads(manifest.to_json())["buckets"]["one"]["options"]) == [*OPTIONS]
     assert Manifest.from_json(manifest.to_json(), "") == manifest
+
+
+def plan_beside(filed, saved, now="as filed", may_relocate=False):
+    """Return the options that a bucket of the file ends with, and the notes."""
+    config = CONFIG.model_copy(update={"buckets": {"one": filed}})
+    now = live(is_managed=False, **values_of(filed)) if now == "as filed" else now
+    made = plan_buckets({"one": saved}, {"one": now} if now else {}, config, (), True, may_relocate)
+    return BucketConfig(**(made.create | made.alter).get("one") or now.options), " ".join(made.notes)
+
+
+PLACED = [
+    BucketConfig(datacenters=holders, conditional_datacenter=decider)
+    for holders in (None, ["eu"], ["us"], ["us", "eu"])
+    for decider in (None, *(holders or ["eu", "us"]))
+]
+
+
+@pytest.mark.parametrize("now", ["as filed", None])
+@pytest.mark.parametrize("may_relocate", [False, True])
+def test_the_restrictions_of_the_backup_and_of_the_file_both_hold(now, may_relocate):
+    def holders(options):
+        return {*(options.datacenters or CONFIG.datacenters)}
+
+    for filed, saved in product(PLACED, PLACED):
+        got, notes = plan_beside(filed, SavedBucket(saved, True, True), now, may_relocate)
+        assert holders(got) == (holders(saved) & holders(filed) or holders(saved))
+        assert bool(got.conditional_datacenter) == bool(saved.conditional_datacenter or filed.conditional_datacenter)
+        assert holders(got) <= holders(filed) or "the configuration has datacenters=" in notes
+        assert got == saved or "the backup has" in notes
+
+
+def test_a_bucket_whose_data_centers_are_gone_goes_where_the_file_says():
+    saved = SavedBucket(BucketConfig(datacenters=["ap"], ttl_s=60), True, True)
+    assert plan_beside(IN_EU, saved, may_relocate=True)[0] == IN_EU
+
+
+def test_an_embedded_store_adds_only_options_that_the_file_leaves_unset():
+    filed = DECIDED.model_copy(update={"ttl_s": 60, "replication_factor": 5, "consistency": "ONE"})
+    saved = SavedBucket(BucketConfig(ttl_s=5, gc_grace_s=3600), True, True, is_embedded=True)
+    assert plan_beside(filed, saved)[0] == filed.model_copy(update={"gc_grace_s": 3600})
+
+
+def test_an_interrupted_change_ends_with_the_restrictions_of_both():
+    saved = SavedBucket(BucketConfig(conditional_datacenter="eu"), True, True)
+    assert plan_beside(BucketConfig(datacenters=["eu"]), saved, PAUSED)[0] == DECIDED
+
+
+@pytest.mark.parametrize(
+    ("saved", "existing"),
+    [
+        (SavedBucket(BucketConfig(conditional_datacenter="eu"), True, True), {"one": live()}),
+        (SavedBucket(BucketConfig(), False, is_known=False), {}),
+        (SavedBucket(BucketConfig(), True, True, is_embedded=True), {}),
+    ],
+)
+def test_a_deciding_data_center_that_may_be_lost_is_reported(saved, existing):
+    assert "can both win" in plan_buckets({"one": saved}, existing, CONFIG, (), True, False).notes[-1]
