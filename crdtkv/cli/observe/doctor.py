@@ -64,7 +64,8 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
             say(f"{'✗' if texts else well} {area}")
             for text in texts:
                 say(f"    {text}")
-    for note in (*interpreted(statuses), *without_backlogs(statuses), *Report.of_all(reports.values()).notes):
+    notes = (*unprotected(statuses), *interpreted(statuses), *without_backlogs(statuses))
+    for note in (*notes, *Report.of_all(reports.values()).notes):
         complain(f"note: {note}")
     if any(problems.values()):
         raise typer.Exit(EXIT_NO)
@@ -79,6 +80,15 @@ async def _examine(cluster: ClusterConfig) -> tuple[Statuses, dict[str, Report]]
     }
     reports = await asyncio.gather(*(check(cluster, statuses) for check in checks.values()))
     return statuses, dict(zip(checks, reports, strict=True))
+
+
+def unprotected(statuses: Statuses) -> Iterator[str]:
+    """Yield a line if no node knows of a backup, and one if none feeds an archive. Older nodes cannot tell."""
+    nodes = [node for _, _, node in answering(statuses) if node.reports("backup")]
+    if nodes and not any(node.backup.last_success_s for node in nodes):
+        yield "no node knows of a complete backup in a destination: run `crdtkv backup create DESTINATION`"
+    if nodes and not any(node.archive_lag_s for node in nodes):
+        yield "there is no archive, so writes since a backup are unprotected: run `crdtkv backup follow DESTINATION`"
 
 
 def interpreted(statuses: Statuses) -> Iterator[str]:

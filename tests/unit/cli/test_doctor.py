@@ -2,7 +2,7 @@
 
 import time
 
-from crdtkv.cli.observe.doctor import expiring_on_nodes, interpreted, missed_revocations, without_backlogs
+from crdtkv.cli.observe.doctor import expiring_on_nodes, interpreted, missed_revocations, unprotected, without_backlogs
 from tests.unit.admin.snapshots import all_parsed
 
 
@@ -31,3 +31,14 @@ def test_only_interpreted_nodes_are_noted():
 def test_nodes_that_report_no_backlogs_are_named_as_unchecked():
     [note] = without_backlogs(all_parsed({"eu": {"eu-1": {"backlogs": {}}, "eu-2": {}, "eu-3": None}}))
     assert "were not checked on eu-2:" in note
+
+
+def test_a_missing_backup_or_archive_is_noted() -> None:
+    def advised(*nodes):
+        statuses = all_parsed({"eu": {f"eu-{number}": node for number, node in enumerate(nodes)}})
+        return [note.split()[-2] for note in unprotected(statuses)]
+
+    new, saved = {"backup": {"last_success_s": None}}, {"backup": {"last_success_s": 5.0}}
+    assert advised(new, None) == ["create", "follow"]
+    assert advised(new, saved) == ["follow"]
+    assert advised(new, saved | {"archive_lag_s": {"a": 0.0}}) == advised(None) == advised({}) == []
