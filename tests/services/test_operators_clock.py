@@ -16,9 +16,9 @@ from .test_backup import alone
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 WITH_CLOCK = """
-import runpy, sys, time
-ahead_s, real = int(sys.argv.pop(1)), time.time
-time.time = lambda: real() + ahead_s
+import itertools, runpy, sys, time
+ahead_s, real, readings = int(sys.argv.pop(1)), time.time, itertools.count(1)
+time.time = lambda: real() + ahead_s * next(readings)  # it jumps all the time
 runpy.run_module("crdtkv.cli", run_name="__main__")
 """
 
@@ -27,9 +27,17 @@ runpy.run_module("crdtkv.cli", run_name="__main__")
 async def test_keys_get_their_expiries_back(tmp_path, ahead_s):
     async def run(*arguments):
         process = await asyncio.create_subprocess_exec(
-            sys.executable, "-c", WITH_CLOCK, str(ahead_s), *arguments, cwd=cluster.directory
+            sys.executable,
+            "-c",
+            WITH_CLOCK,
+            str(ahead_s),
+            *arguments,
+            cwd=cluster.directory,
+            stdout=asyncio.subprocess.PIPE,
         )
-        assert await process.wait() == 0
+        out, _ = await process.communicate()
+        assert process.returncode == 0
+        return out
 
     async def lives():
         return [await kv.register(key).ttl() for key in ("short", "long")]
@@ -41,6 +49,7 @@ async def test_keys_get_their_expiries_back(tmp_path, ahead_s):
         await kv.put("long", 1, ttl=36000)
         assert (await program.run("backup", "create", "good", "--to", place, cwd=cluster.directory)).code == 0
         await run("export", records)
+        assert json.loads(await run("inspect", "short", "--json"))["nodes"][0]["exists"]
     async with LocalCluster(alone(), tmp_path / "new") as cluster, crdtkv.connect(cluster.config) as kv:
         for command in (
             ("backup", "restore", place),
