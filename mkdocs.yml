@@ -44,6 +44,7 @@ nav:
       - resizing.md
       - backup.md
       - point-in-time.md
+      - undo.md
       - erasure.md
       - upgrade.md
       - troubleshooting.md

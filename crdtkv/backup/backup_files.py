@@ -239,9 +239,9 @@ class Backup(NamedTuple):
         return any(node.cluster_id in known or node.datacenter_id in known for node in nodes)
 
     def read(
-        self, buckets: Collection[str] = (), prefix: bytes = b"", start: bytes = b""
+        self, buckets: Collection[str] = (), prefix: bytes = b"", start: bytes = b"", with_tombstones: bool = False
     ) -> Iterator[tuple[bytes, Entry]]:
-        """Yield identities and entries of some buckets (all) with a key prefix: expired ones, but no tombstones.
+        """Yield identities and entries of some buckets (all) with a key prefix: expired ones, tombstones on request.
 
         Raises:
             StorageError: not everything could be read.
@@ -260,7 +260,7 @@ class Backup(NamedTuple):
                 continue
             is_plain = len(versions) == 1 and plain.timestamp(versions[0], type_tag)
             entry = Entry.lasting(versions[0], type_tag) if is_plain else _joined(versions)
-            if entry.expires_at != 0:
+            if with_tombstones or entry.expires_at != 0:
                 yield identity, entry
 
     def sources(self, start: bytes) -> list[Iterator[list[Row]]]:

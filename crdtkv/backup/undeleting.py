@@ -1,182 +1,249 @@
-"""`Undelete`: brings deleted keys back from a backup, as new writes, since a merge would lose to the deletion.
+"""`Undelete`: gives keys their earlier content by new writes, since a merge would lose to the damage.
 
-What happens to a key depends on what it holds now:
+Each key is read (`undo_target`), judged (`undo_rules`), and written if it is still as it was read (`undo_commit`).
 
-| now | outcome |
-|---|---|
-| nothing | `written` |
-| a part of the backup's content, all of it written since | `written`: an interrupted run left it so |
-| the backup's content | `unchanged` |
-| anything else | `kept`, or `overwritten` on request |
-
-A *rollback* overwrites, also grow-only values, and then `removed` counts the keys that the backup does not show.
-
-The expiry of a whole key can be set only after its content is written, so an interrupted run may have left it out.
+No guard stops an application that has read the damage, and writes it back afterward or in another data center. So a key
+is read again `SETTLE_S` after all data centers have its write, and only then counted. If others have changed the same
+parts, it is `contested`, unless they did so by conditional writes that follow ours.
 
 A dry run makes the same decisions, and writes nothing.
 """
 
-import contextlib
-import sqlite3
-from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+import asyncio
+import time
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 from functools import partial
 
-from crdtkv.client.client import Client
-from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
+from crdtkv.backup.undo_commit import GuardedCommit
+from crdtkv.backup.undo_content import Content, Place, content_at, content_of
+from crdtkv.backup.undo_index import temporary_index
+from crdtkv.backup.undo_rules import History, Verdict, overwritten, reverted, undeleted
+from crdtkv.backup.undo_target import Reading, Target
+from crdtkv.backup.undo_writes import writes_for
+from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.causality.dot import Dot
 from crdtkv.client.for_each import for_each
-from crdtkv.client.values import shown_key
-from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.number import MAX_WHOLE
-from crdtkv.errors import CrdtkvError, StorageError
-from crdtkv.ids import Key, identity_of, parse_identity
+from crdtkv.crdt.intents import writers_in
+from crdtkv.errors import CrdtkvError, GuardFailed
+from crdtkv.ids import Actor, Key, parse_identity
 from crdtkv.transfer import cluster_time
 from crdtkv.transfer.importing import WORKERS, Retries
-from crdtkv.transfer.lifetimes import Expiry, earliest, is_same
-from crdtkv.transfer.record_writer import write_record
-from crdtkv.transfer.records import (
-    CUTOFF,
-    Record,
-    expiry_in,
-    fields_in,
-    name_in,
-    parts_in,
-    record_of,
-    scores_in,
-    type_in,
-    with_cutoff,
-)
+from crdtkv.transfer.lifetimes import TOLERANCE_S, Expiry, is_past, is_same
 from crdtkv.transfer.tally import Tally
+from crdtkv.wire.big_keys import big_name_in
 
 NAMED_KEYS = 10
-_Parts = dict[tuple[object, ...], tuple[object, Expiry]]
+SETTLE_S = 2.0
+#: How often a key is read before it counts as too busy. When overwriting, the last write has no guard.
+ATTEMPTS = 6
+_Rule = Callable[[Reading], Verdict]
+
+
+@dataclass(slots=True)
+class _Result:
+    """What has become of a key. `written` has the value and expiry of each written part, None for a removed one."""
+
+    key: Key
+    outcome: str = "unchanged"
+    kept: str = ""
+    doubt: str = ""
+    written: dict[Place, tuple[object, Expiry] | None] = field(default_factory=dict)
+    #: The writes that were read or made, and the actor whose later ones are known to follow them.
+    seen: CausalContext = EMPTY
+    decider: Actor | None = None
 
 
 class Undelete:
-    """One run. `by_type` counts the outcomes of each type, and `examples` has the first keys of each outcome."""
+    """One run. `by_type` counts the outcomes of each type, and `examples` has the first keys of each outcome.
 
-    def __init__(self, client: Client, tally: Tally, is_dry: bool, overwrites: bool = False) -> None:
-        self._client = client
+    `tell` gets a line for each key that may differ from what was asked. After cancellation some keys may be partly
+    written; a new run completes or lists them.
+    """
+
+    def __init__(
+        self, target: Target, tally: Tally, tell: Callable[[str], None], is_dry: bool, overwrites: bool = False
+    ) -> None:
+        self._target = target
         self._tally = tally
+        self._tell = tell
         self._is_dry = is_dry
         self._overwrites = overwrites
-        self._replaces = False
         self._retries = Retries()
+        self._workers = 4 * WORKERS if target.is_shared else WORKERS  # most of them wait for a distant data center
+        #: The keys that were written in the last `SETTLE_S`, each with the time of its check.
+        self._unsettled: deque[tuple[float, _Result]] = deque()
         self.by_type: dict[str, Counter[str]] = {}
         self.examples: dict[str, list[bytes]] = {}
+        self.uncertain = 0
 
     async def run(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
-        """Handle the entries of a backup. After cancellation some keys may be partly written; a new run ends them."""
-        keyed = ((parse_identity(identity), entry) for identity, entry in entries)
-        await for_each(keyed, lambda found: self._count(found[0], partial(self._undelete, *found)), WORKERS)
+        """Bring back or overwrite the keys of a backup."""
 
-    async def roll_back(self, entries: Iterable[tuple[bytes, Entry]], bucket: str, prefix: bytes) -> None:
-        """Make the keys of a bucket with a prefix equal to those of a backup. Raises the errors of a scan."""
-        self._overwrites = self._replaces = True
-        with _temporary_index() as index:
+        def rule(key: Key, stored: Entry, now: Reading) -> Verdict:
+            return (overwritten if self._overwrites else undeleted)(self._saved(stored), now.content, _is_big(key))
 
-            def noted() -> Iterator[tuple[bytes, Entry]]:
-                for identity, entry in entries:
-                    if not cluster_time.visible(entry).is_tombstone:
-                        index.execute("INSERT INTO shown VALUES (?)", (identity,))
-                    yield identity, entry
+        await self._apply((key, partial(rule, key, stored)) for _, key, stored in self._unexpired(entries))
+        await self._settle_all()
 
-            await self.run(noted())
-            async for name, entry in self._client.bucket(bucket).keys_of(None).scan(prefix):
-                if entry.exists and entry.state is not None and (entry.state.type_tag != "bcounter" or entry.value):
-                    index.execute("INSERT INTO present VALUES (?)", (identity_of(bucket, entry.state.type_tag, name),))
-            newer = (
-                parse_identity(row[0]) for row in index.execute("SELECT * FROM present EXCEPT SELECT * FROM shown")
-            )
-            await for_each(newer, lambda key: self._count(key, partial(self._remove, key)), WORKERS)
+    async def roll_back(self, entries: Iterable[tuple[bytes, Entry]], prefix: bytes) -> None:
+        """Make the keys with a prefix equal to those of a backup. Raises the errors of a scan."""
+        self._overwrites = True
+        with temporary_index() as index:
 
-    async def _count(self, key: Key, act: Callable[[], Awaitable[str]]) -> None:
+            def noted() -> Iterator[tuple[Key, _Rule]]:
+                for identity, key, stored in self._unexpired(entries):
+                    index.note(identity, is_saved=True)
+                    yield key, partial(lambda entry, _: Verdict(self._saved(entry)), stored)
+
+            await self._apply(noted())
+            await self._settle_all()
+            async for identity in self._target.identities(prefix):
+                index.note(identity, is_saved=False)
+            await self._apply(((key, lambda _: Verdict(Content({}))) for key in index.unsaved()), untouched="")
+        await self._settle_all()
+
+    async def revert(self, histories: Iterable[tuple[Key, History]], end_s: float) -> None:
+        """Undo the changes of a window that ends at a Unix time."""
+
+        def rule(key: Key, history: History, now: Reading) -> Verdict:
+            return reverted(history, end_s, now.content, now.entry.context.seen, cluster_time.now_s(), _is_big(key))
+
+        await self._apply((key, partial(rule, key, history)) for key, history in histories)
+        await self._settle_all()
+
+    def _unexpired(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Key, Entry]]:
+        for identity, stored in entries:
+            if cluster_time.visible(stored).is_tombstone:
+                self._count(_Result(parse_identity(identity), "expired"))
+            else:
+                yield identity, parse_identity(identity), stored
+
+    def _saved(self, stored: Entry) -> Content:
+        content = content_at(stored, cluster_time.now_s())
+        return content if self._target.has_key_expiry else Content(content.parts)
+
+    async def _apply(self, rules: Iterable[tuple[Key, _Rule]], untouched: str = "unchanged") -> None:
+        await for_each(rules, lambda found: self._handle(_Result(found[0], untouched), found[1]), self._workers)
+
+    async def _handle(self, result: _Result, rule: _Rule) -> None:
         try:
-            outcome = await self._retries.run(act)
+            for left in reversed(range(ATTEMPTS)):
+                if await self._retries.run(partial(self._attempt, result, rule, self._overwrites and not left)):
+                    break
+            else:
+                result.outcome = "contested"
         except CrdtkvError as error:
-            self._tally.fail(repr(key), error)
+            self._fail(result.key, error)
             return
+        if result.written:
+            self._unsettled.append((time.monotonic() + SETTLE_S, result))
+        elif result.outcome:
+            self._count(result)
+        while self._unsettled and self._unsettled[0][0] <= time.monotonic():
+            await self._settle(*self._unsettled.popleft())
+
+    async def _attempt(self, result: _Result, rule: _Rule, insists: bool) -> bool:
+        """Read, judge and write a key; return False if it must be read again."""
+        now = await self._target.read(result.key)
+        wanted, result.kept, result.doubt = rule(now)
+        if wanted.equals(now.content):
+            seen = now.entry.context.seen
+            for actor in writers_in(seen)[:1] if result.written else ():  # an earlier attempt may have failed at this
+                await self._target.spread(now.ref, Dot(actor, seen.highest(actor)))
+            return True
+        if self._is_dry:
+            result.outcome = _outcome(result.key, now.content, wanted)
+            return True
+        writes = writes_for(now.ref, now.entry, now.content, wanted)
+        commit = GuardedCommit(now.ref, now.entry, writes, now.decider, insists)
+        may_be_applied = True
+        try:
+            if not await commit.send():
+                result.kept = "a node is too old for sketches"
+        except GuardFailed:
+            may_be_applied = bool(commit.dots)
+            return False
+        finally:
+            if may_be_applied:
+                self._note(result, now, wanted, commit.dots)
+        if commit.dots:
+            await self._target.spread(now.ref, commit.dots[-1])
+        # The old expiry of the key may have hidden those of its parts.
+        return not wanted.parts or now.content.cutoff is None or is_same(now.content.cutoff, wanted.cutoff)
+
+    def _note(self, result: _Result, now: Reading, wanted: Content, dots: list[Dot]) -> None:
+        if not result.written:
+            result.outcome = _outcome(result.key, now.content, wanted)
+        for place in wanted.differences(now.content):
+            part = wanted.parts.get(place)
+            result.written[place] = None if part is None else (part.value, part.expiry)
+        result.seen = now.entry.context.seen.merge(CausalContext(cloud=dots))
+        result.decider = now.decider if len(dots) == 1 else None
+
+    async def _settle_all(self) -> None:
+        await for_each(self._unsettled, lambda found: self._settle(*found), self._workers)
+        self._unsettled.clear()
+
+    async def _settle(self, due_s: float, result: _Result) -> None:
+        await asyncio.sleep(due_s - time.monotonic())
+        try:
+            if not await self._retries.run(partial(self._holds, result)):
+                result.outcome = "contested"
+        except CrdtkvError as error:
+            self._fail(result.key, error)
+        else:
+            self._count(result)
+
+    async def _holds(self, result: _Result) -> bool:
+        """Return whether the written parts are as they were written, or are known to build on that."""
+        entry = await self._target.entry(result.key)
+        if result.key.type_tag in REPLACED_WHOLE:  # the value alone would not show a write that has lost to ours
+            seen = entry.context.seen
+            if others := [actor for actor in writers_in(seen) if seen.highest(actor) > result.seen.highest(actor)]:
+                return others == [result.decider]
+        parts, soon_s = content_of(entry.state, entry.expiries, None).parts, cluster_time.now_s() + TOLERANCE_S
+        return all(
+            part is not None and part[0] == parts[place].value
+            if place in parts
+            else part is None or is_past(part[1], soon_s)
+            for place, part in result.written.items()
+        )
+
+    def _fail(self, key: Key, error: CrdtkvError) -> None:
+        self._tally.fail(repr(key), error)
+        self._tell(f"failed: {key!r}: {error}")
+
+    def _count(self, result: _Result) -> None:
+        key, outcome = result.key, result.outcome
+        if result.kept and outcome != "contested":
+            outcome = "kept" if outcome == "unchanged" else "partly_kept"
+        notes = [result.kept, result.doubt]
+        if self._target.outage and outcome != "expired":
+            notes.append("compared in one data center only")
+        if outcome == "contested":
+            notes.append("another client wrote it at the same time")
+        if any(notes):
+            label = "contested" if outcome == "contested" else "kept" if result.kept else "uncertain"
+            self.uncertain += label == "uncertain"
+            self._tell(f"{label}: {key!r}: {'; '.join(filter(None, notes))}")
         self._tally.count(outcome)
         self.by_type.setdefault(key.type_tag, Counter())[outcome] += 1
         examples = self.examples.setdefault(outcome, [])
         if len(examples) < NAMED_KEYS:
             examples.append(key.key)
 
-    async def _remove(self, key: Key) -> str:
-        bucket, name = self._client.bucket(key.bucket), shown_key(key.key)
-        if key.type_tag == "bcounter":  # it cannot be deleted, and one that was never written reads 0 too
-            await write_record(
-                bucket, {"key_hex": key.key.hex(), "type": key.type_tag, "value": 0}, is_dry=self._is_dry
-            )
-        elif not self._is_dry:
-            await bucket.of_type(key.type_tag, name).delete()
+
+def _outcome(key: Key, now: Content, wanted: Content) -> str:
+    if not wanted.parts:
         return "removed"
-
-    async def _undelete(self, key: Key, stored: Entry) -> str:
-        saved = cluster_time.visible(stored)
-        if saved.is_tombstone:
-            return "expired"
-        bucket, name = self._client.bucket(key.bucket), shown_key(key.key)
-        record = with_cutoff(record_of(name, saved.state, saved.expiries), stored)
-        handle = bucket.of_type(key.type_tag, name)
-        present = await handle.entry()
-        outcome = "written"
-        if present.exists and present.state is not None:
-            now, then = _parts(record_of(name, present.state, present.expiries)), _parts(record)
-            cutoff = expiry_in(record, CUTOFF) if has_key_expiry(handle) else None
-            lacks_cutoff = cutoff is not None and await cutoff_s_of(handle, present) is None
-            if lacks_cutoff:
-                now = {path: (content, earliest(expiry, cutoff)) for path, (content, expiry) in now.items()}
-            is_part = all(
-                path in then and _is_begun(content, then[path][0]) and is_same(expiry, then[path][1])
-                for path, (content, expiry) in now.items()
-            )
-            if is_part and not lacks_cutoff and _contents(now) == _contents(then):
-                return "unchanged"
-            if not is_part or _shows_any_of(present.state, stored):
-                outcome = "overwritten" if self._overwrites else "kept"
-        elif key.type_tag == "bcounter" and not record["value"]:
-            return "unchanged"  # one that was never written reads 0 too
-        if outcome == "kept" or self._is_dry:
-            return outcome
-        result = await write_record(bucket, record, present=present, replaces=self._replaces)
-        return outcome if result == "written" else result
+    only_adds = not wanted.differences(now) & now.parts.keys() and is_same(now.cutoff, wanted.cutoff)
+    return "written" if (_is_big(key) and only_adds) or not undeleted(wanted, now, False).kept else "overwritten"
 
 
-@contextlib.contextmanager
-def _temporary_index() -> Iterator[sqlite3.Connection]:
-    """Yield two tables of identities on disk."""
-    try:
-        with contextlib.closing(sqlite3.connect("")) as index:
-            index.executescript("CREATE TABLE shown (identity); CREATE TABLE present (identity)")
-            yield index
-    except* sqlite3.Error as failed:
-        raise StorageError(f"the list of keys cannot be stored ({failed.exceptions[0]}): set TMPDIR") from None
-
-
-def _shows_any_of(state: CausalState, stored: Entry) -> bool:
-    """Return whether a write of the backup is visible in a state; counters also keep the dots of deleted ones."""
-    newer = state.without(frozenset(dot for dot in state.dots() if dot in stored.context))
-    return newer.is_empty or _parts(record_of("", newer)) != _parts(record_of("", state))
-
-
-def _is_begun(content: object, wanted: object) -> bool:
-    """Return whether a part is as wanted, or after the first of the two writes of a very large score."""
-    return content == wanted or (type(wanted) is int and content == max(-MAX_WHOLE, min(wanted, MAX_WHOLE)))
-
-
-def _contents(parts: _Parts) -> dict[tuple[object, ...], object]:
-    return {path: content for path, (content, _) in parts.items()}
-
-
-def _parts(record: Record, path: tuple[object, ...] = (), limit: Expiry = None) -> _Parts:
-    """Return the content and the expiry of each separately written part of a record, by its path."""
-    expiry, kind = earliest(expiry_in(record), limit), type_in(record)
-    if kind == "map":
-        inner = [_parts(one, (*path, type_in(one), name_in(one, "field")), expiry) for one in fields_in(record)]
-        return {place: part for parts in inner for place, part in parts.items()}
-    if kind in ("register", "lww", "set", "rwset", "gset", "board"):
-        scores = scores_in(record) if kind == "board" else {}
-        return {(*path, part): (scores.get(part), own) for part, own in parts_in(record, expiry).items()}
-    return {path: (record.get("sketch", record["value"]), expiry)}
+def _is_big(key: Key) -> bool:
+    is_collection = key.type_tag in ("set", "rwset", "board", "map")
+    return is_collection and big_name_in(key.key.decode("latin-1").replace("\n", " ")) is not None

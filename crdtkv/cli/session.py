@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from crdtkv.cli.client_url import discovered, url_in
 from crdtkv.client.client import Client
-from crdtkv.client.connecting import connect, embedded
+from crdtkv.client.connecting import Connecting, connect, embedded
 from crdtkv.client.targets import embedded_in
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
@@ -37,6 +37,17 @@ def with_client(
     config: Path, datacenter: str | None, level: str | None, timeout: float, act: Callable[[Client], Awaitable[T]]
 ) -> T:
     """Connect to one data center of a cluster, or open an embedded store, and run `act` with the client."""
+    connecting = connection_to(config, datacenter, level, timeout)
+
+    async def run() -> T:
+        async with connecting as client:
+            return await act(client)
+
+    return asyncio.run(run())
+
+
+def connection_to(config: Path, datacenter: str | None, level: str | None, timeout: float) -> Connecting:
+    """Return the connection that `with_client` opens. Call it outside an event loop."""
     consistency = level_named(level) if level is not None else None
     if (url := url_in(config)) is not None:
         # Without failover, a client uses only the addresses that it is given.
@@ -48,9 +59,4 @@ def with_client(
         connecting = embedded(config, consistency=consistency, timeout=timeout)
     else:
         connecting = connect_to(load(config), datacenter, consistency=consistency, timeout=timeout)
-
-    async def run() -> T:
-        async with connecting as client:
-            return await act(client)
-
-    return asyncio.run(run())
+    return connecting

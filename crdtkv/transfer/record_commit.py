@@ -3,7 +3,8 @@
 They are joined into one request, which a node carries out or refuses as a whole. A request has one time to live and no
 context, and only some types have sequences (`crdt.sequences`). Writes that cannot be joined are first rehearsed in
 memory, so that a record that is invalid or too large is refused before its first write. They are then sent one by one.
-If an outage or the user interrupts that, the next import writes the rest.
+If an outage or the user interrupts that, the next import writes the rest. Until then, nothing that was written
+outlives the expiry of its key.
 """
 
 from collections import Counter
@@ -60,21 +61,24 @@ class Write(NamedTuple):
 
 
 class Commit:
-    """The writes to one key, which was read as `present`; there is at least one."""
+    """The writes to one key, which was read as `present`."""
 
     def __init__(self, ref: ValueRef, present: ValueEntry[Any], writes: list[Write]) -> None:
         self._ref = ref
         self._view = ref.scope.executor.view
         self._present = present
         self._writes = writes
-        self._items = sum([len(write.arguments) + 4 for write in writes])
+        #: The acknowledged writes, and the fields that they have changed.
+        self.dots: list[Dot] = []
+        self._begun: set[FieldPath] = set()
+        self._items = _items_in(writes)
         self._timeout_s = min(MAX_TIMEOUT_S, ref.scope.executor.timeout_s * (1 + self._items // _MANY_ITEMS))
 
     def check(self) -> None:
         """Raise what `send` would for an invalid or oversized record, without writing."""
         self._check_size(self._least_size)
         if self._ref.type_tag != "bcounter":  # its rights are known only to the nodes
-            self._rehearse(is_joined=self._joined() is not None)
+            self._rehearse(is_joined=self._joined(self._writes) is not None)
 
     async def send(self) -> bool:
         """Write; return False if a sketch was left out because the node is too old for it.
@@ -86,22 +90,52 @@ class Commit:
         if self._items > _MANY_ITEMS and self._least_size > self._ref.entry_bytes / 3:
             self.check()  # a node would be busy for a long time, only to refuse it
         if len(self._writes) > 1:
-            joined = self._joined()
-            if joined is not None and await self._send_joined(joined):
+            joined = self._joined(self._writes)
+            if joined is not None and await self._send_joined(joined, self._guard_for(self._writes)):
                 return True
             self._check_size(self._least_size)
             self._rehearse(is_joined=False)
+        # With its context, the delete of a gset can follow the adds that replace it.
+        writes = sorted(self._writes, key=lambda one: (one.operation, self._type_at(one.path)) == ("delete", "gset"))
+        ending = self._writes[-1] if self._writes else None
+        needs_cutoff = True
         left_out: set[FieldPath] = set()
-        for write in self._writes:
-            if write.path not in left_out and not await self._send_alone(write):
+        for write in writes:
+            if write.path in left_out:
+                continue
+            if write.operation in REMOVALS:
+                needs_cutoff = True  # it may leave the key empty
+            if needs_cutoff and write.life == FOREVER and ending and ending.operation == SET_EXPIRY and ending.life:
+                await self._send_with_cutoff(write, ending)
+                needs_cutoff = False
+            elif not await self._send_alone(write):
                 left_out.add(write.path)
+            if write.operation != SET_EXPIRY:
+                self._begun.add(write.path)
         return not left_out
 
-    def _joined(self) -> Write | None:
+    async def _send_with_cutoff(self, write: Write, ending: Write) -> None:
+        """Send a write that is to expire with its key, which takes no expiry while it is empty."""
+        # A joined write has no context, so it would replace a sibling that was just written.
+        joined = None if write.is_causal and write.path in self._begun else self._joined([write, ending])
+        guard = None if write.path in self._begun else self._guard_for([write])
+        if joined is not None and await self._send_joined(joined, guard):
+            return
+        if self._ref.type_tag not in _WITH_SEQUENCES:  # their writes can be repeated
+            await self._send_alone(write._replace(life=ending.life))
+            self._begun.add(write.path)
+        await self._send_alone(ending)
+        await self._send_alone(write)
+        await self._send_alone(ending)
+
+    def _type_at(self, path: FieldPath) -> str:
+        return str(path[-2]) if path else self._ref.type_tag
+
+    def _joined(self, writes: list[Write]) -> Write | None:
         """Return one write with the effect of all, if there is one."""
         if self._ref.type_tag not in _WITH_SEQUENCES or not self._view.features.several_at_once:
             return None
-        writes, last = self._writes, self._writes[-1]
+        last = writes[-1]
         ending = [[SET_EXPIRY]] if last.operation == SET_EXPIRY else []
         changes = writes[: len(writes) - len(ending)]
         lives = {write.life for write in changes if write.operation not in REMOVALS}
@@ -112,27 +146,35 @@ class Commit:
             return None
         steps = [*(_batched(changes) if self._ref.type_tag == "map" else [one.step for one in changes]), *ending]
         life = last.life if ending else next(iter(lives), None)
-        if self._items > _ITEMS_MAX:
+        if _items_in(writes) > _ITEMS_MAX:
             return None
         if len(steps) == 1:
             return Write((), steps[0][0], steps[0][1:], life)
         return Write((), SEQUENCE, steps, life) if self._view.features.sequences and len(steps) <= STEPS_MAX else None
 
-    async def _send_joined(self, joined: Write) -> bool:
+    def _guard_for(self, writes: list[Write]) -> list[Any] | None:
+        """Return the guard that takes the place of the contexts of some writes."""
+        return guard_of(STATE, None, self._present.state) if any(write.is_causal for write in writes) else None
+
+    async def _send_joined(self, joined: Write, guard: list[Any] | None) -> bool:
         """Return False, without writing, if it would replace a write that another client has made since the read."""
-        ref, executor = self._ref, self._ref.scope.executor
-        level, life_ms = ref.scope.level(None), ttl_ms(_ttl_s(joined.life))
-        if not any(write.is_causal for write in self._writes):
-            await executor.mutate(
-                ref.identity, joined.operation, joined.arguments, None, level, self._timeout_s, life_ms
-            )
-            return True
-        mutation = Mutation(joined.operation, joined.arguments, guard_of(STATE, None, self._present.state), life_ms)
         try:
-            await executor.host.run(GuardedWrite(ref.identity, mutation, level, self._timeout_s, executor.observations))
+            await self._send_step(joined, guard)
         except GuardFailed:
             return False
         return True
+
+    async def _send_step(self, write: Write, guard: list[Any] | None) -> None:
+        ref, executor = self._ref, self._ref.scope.executor
+        level, life_ms = ref.scope.level(None), ttl_ms(ttl_s_of(write.life))
+        operation, *arguments = write.step
+        if guard is None:
+            reply = await executor.mutate(ref.identity, operation, arguments, None, level, self._timeout_s, life_ms)
+        else:
+            mutation = Mutation(operation, arguments, guard, life_ms)
+            call = GuardedWrite(ref.identity, mutation, level, self._timeout_s, executor.observations)
+            reply = await executor.host.run(call)
+        self.dots.append(Dot(reply.actor, reply.counter))
 
     async def _send_alone(self, write: Write) -> bool:
         ref = self._ref
@@ -140,11 +182,14 @@ class Commit:
             ref = ref.field(*write.path[at : at + 2])
         context = self._present.context if write.is_causal else None
         try:
-            await ref.write(write.operation, write.arguments, None, self._timeout_s, context, _ttl_s(write.life))
+            done = await ref.write(
+                write.operation, write.arguments, None, self._timeout_s, context, ttl_s_of(write.life)
+            )
         except InvalidRequest as error:
             if ref.type_tag != "hll" or _NO_SKETCHES not in str(error):
                 raise
             return False
+        self.dots.append(Dot(*done.dot))
         return True
 
     @property
@@ -180,6 +225,10 @@ class Commit:
         self._check_size(_merged(deltas).size)
 
 
+def _items_in(writes: list[Write]) -> int:
+    return sum([len(write.arguments) + 4 for write in writes])
+
+
 def _batched(writes: list[Write]) -> list[list[Any]]:
     """Return the writes to a map as few steps. A batch has one write to each field; later ones are in later batches."""
     counts: Counter[FieldPath] = Counter()
@@ -201,5 +250,6 @@ def _merged(entries: list[Entry]) -> Entry:
     return _merged(entries[:half]).merge(_merged(entries[half:])) if half else entries[0]
 
 
-def _ttl_s(life: Life) -> float | None:
+def ttl_s_of(life: Life) -> float | None:
+    """Return the `ttl` of a write that is sent now."""
     return max(0.001, life - cluster_time.now_s()) if life else life

@@ -1,7 +1,7 @@
 """Makes a key equal to its record, expiries included, by writing only the differences.
 
 All differences are found before anything is written; `record_commit` sends them. Concurrent writes of other clients are
-kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current value unless the caller `replaces` it.
+kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current value unless a `Plan` `replaces` it.
 """
 
 import math
@@ -55,7 +55,6 @@ async def write_record(
     bucket_ttl_s: float = 0,
     present: ValueEntry[Any] | None = None,
     is_dry: bool = False,
-    replaces: bool = False,
 ) -> Outcome:
     """Make a key equal to a record; an expired record leaves the key alone.
 
@@ -80,10 +79,9 @@ async def write_record(
     default_s = bucket_ttl_s if expiry is None and "expires_at_s" not in record else 0
     outcome: Outcome = "unchanged"
     for is_first in (True, False):
-        plan = _Plan(
-            present, default_s, cutoff, await cutoff_s_of(handle, present), ref_of(handle).changes_several, replaces
-        )
-        writes = plan.writes_for(record, expiry)
+        plan = Plan(present, default_s, cutoff, await cutoff_s_of(handle, present), ref_of(handle).changes_several)
+        plan.add((), present.state if present.exists else None, record, expiry)
+        writes = plan.writes()
         if not writes:
             break
         commit = Commit(ref_of(handle), present, writes)
@@ -97,7 +95,7 @@ async def write_record(
     return outcome
 
 
-class _Plan:
+class Plan:
     """The writes to one key. Its methods take a path, the visible state (or None), the record, and its expiry."""
 
     def __init__(
@@ -107,7 +105,7 @@ class _Plan:
         cutoff: Expiry,
         present_cutoff: Expiry,
         changes_several: bool,
-        replaces: bool,
+        replaces: bool = False,
     ) -> None:
         self._replaces = replaces
         self._present = present
@@ -119,9 +117,8 @@ class _Plan:
         self._changes_several = changes_several
         self._writes: list[Write] = []
 
-    def writes_for(self, record: Record, expiry: Expiry) -> list[Write]:
+    def writes(self) -> list[Write]:
         """Return the differences, in the order in which they must be written."""
-        self._any((), self._present.state if self._present.exists else None, record, expiry)
         if not self._is_new_cutoff and (self._cutoff is None or not self._writes):
             return self._writes
         ending = Write((), SET_EXPIRY, [], self._cutoff or FOREVER)
@@ -129,9 +126,10 @@ class _Plan:
             return [ending, *self._writes]  # afterward, it would also remove the time to live of a single value
         return [*self._writes, ending]
 
-    def _any(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
+    def add(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
+        """Add the writes that make a key or field equal to its record."""
         if self._replaces and state is not None and self._exceeds(state, record, expiry):
-            self._remove(path, "delete", is_causal=True)
+            self.remove(path, "delete", is_causal=True)
             state = None
         _BY_TYPE[type_in(record)](self, path, state, record, expiry)
 
@@ -147,7 +145,8 @@ class _Plan:
     def _write(self, path: FieldPath, operation: str, *arguments: Any, until: Expiry, is_causal: bool = False) -> None:
         self._writes.append(Write(path, operation, [*arguments], self._life(until), is_causal))
 
-    def _remove(self, path: FieldPath, operation: str, *arguments: Any, is_causal: bool = False) -> None:
+    def remove(self, path: FieldPath, operation: str, *arguments: Any, is_causal: bool = False) -> None:
+        """Add a removal."""
         self._writes.append(Write(path, operation, [*arguments], None, is_causal))
 
     def _life(self, expiry: Expiry) -> Life:
@@ -201,7 +200,7 @@ class _Plan:
             if not amount:
                 return
         elif state is not None:
-            self._remove(path, "delete")  # an increment cannot replace the expiries of earlier ones
+            self.remove(path, "delete")  # an increment cannot replace the expiries of earlier ones
         self._write(path, "increment", checked_whole(amount), until=expiry)
 
     def _bounded_counter(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
@@ -216,20 +215,20 @@ class _Plan:
         for own, members in _grouped(missing, MAX_ELEMENTS):
             self._write(path, "add", *members, until=own)
         for start in range(0, 0 if type_in(record) == "gset" else len(surplus), MAX_ELEMENTS):
-            self._remove(path, "remove", *surplus[start : start + MAX_ELEMENTS], is_causal=True)
+            self.remove(path, "remove", *surplus[start : start + MAX_ELEMENTS], is_causal=True)
 
     def _flag(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         if flag_in(record) and not self._expires_at(state, expiry):
             self._write(path, "enable", until=expiry)
         elif not flag_in(record) and state is not None:
-            self._remove(path, "disable", is_causal=True)
+            self.remove(path, "disable", is_causal=True)
 
     def _number(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         wanted, sign = number_in(record), 1 if type_in(record) == "maxreg" else -1
         adds = state is None or sign * wanted > sign * state.joined
         if self._needs_join(state, expiry, adds, covers=adds or wanted == state.joined):
             if self._resists_expiry(state, expiry):
-                self._remove(path, "delete", is_causal=True)
+                self.remove(path, "delete", is_causal=True)
             self._write(path, "set", wanted, until=expiry)
 
     def _sketch(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
@@ -240,7 +239,7 @@ class _Plan:
             if union == wanted and self._resists_expiry(state, expiry):
                 if not self._changes_several:  # the node may be too old for sketches: find out before the delete
                     self._write(path, "add", [sketch], until=expiry)
-                self._remove(path, "delete", is_causal=self._changes_several)
+                self.remove(path, "delete", is_causal=self._changes_several)
             self._write(path, "add", [sketch], until=expiry)
 
     def _needs_join(self, state: Any, expiry: Expiry, adds: bool, covers: bool) -> bool:
@@ -269,7 +268,7 @@ class _Plan:
             if bases[member] != scores[member]:
                 self._write(path, "increment", member, scores[member] - bases[member], until=own)
         for start in range(0, len(surplus), at_once):
-            self._remove(path, "remove", *surplus[start : start + at_once])
+            self.remove(path, "remove", *surplus[start : start + at_once])
 
     def _fields(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         present = dict(state.shown()) if state is not None else {}
@@ -277,21 +276,21 @@ class _Plan:
             own = self._within(expiry_in(inner), expiry)
             if not is_past(own, cluster_time.now_s()):
                 field = Field(type_in(inner), key_bytes(name_in(inner, "field")))
-                self._any((*path, *field), present.pop(field, None), inner, own)
+                self.add((*path, *field), present.pop(field, None), inner, own)
         for field in present:
-            self._remove((*path, *field), "delete")
+            self.remove((*path, *field), "delete")
 
 
-_BY_TYPE: dict[str, Callable[[_Plan, FieldPath, Any, Record, Expiry], None]] = {
-    **dict.fromkeys(("register", "lww"), _Plan._values),
-    **dict.fromkeys(("set", "rwset", "gset"), _Plan._members),
-    **dict.fromkeys(("flag", "dwflag"), _Plan._flag),
-    **dict.fromkeys(("maxreg", "minreg"), _Plan._number),
-    "counter": _Plan._counter,
-    "bcounter": _Plan._bounded_counter,
-    "hll": _Plan._sketch,
-    "board": _Plan._scores,
-    "map": _Plan._fields,
+_BY_TYPE: dict[str, Callable[[Plan, FieldPath, Any, Record, Expiry], None]] = {
+    **dict.fromkeys(("register", "lww"), Plan._values),
+    **dict.fromkeys(("set", "rwset", "gset"), Plan._members),
+    **dict.fromkeys(("flag", "dwflag"), Plan._flag),
+    **dict.fromkeys(("maxreg", "minreg"), Plan._number),
+    "counter": Plan._counter,
+    "bcounter": Plan._bounded_counter,
+    "hll": Plan._sketch,
+    "board": Plan._scores,
+    "map": Plan._fields,
 }
 
 

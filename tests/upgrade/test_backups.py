@@ -51,3 +51,6 @@ async def test_a_backup_of_0_2_0_is_restored_into_nodes_of_that_release(cluster,
         await cluster.cli(CURRENT, "backup", "restore", *(one["directory"] for one in copies), "--json")
     )
     assert (restored["written"], restored["superseded"], restored["failed"]) == (1, 1, 0)
+    words = "undelete", *(one["directory"] for one in copies), "--bucket", "default", "--yes", "--json"
+    undone = json.loads(await cluster.cli(CURRENT, "backup", *words))
+    assert (undone["written"], undone["unchanged"], undone["uncertain"]) == (1, 1, 0)

@@ -1,38 +1,49 @@
 """`backup undelete`: brings the deleted keys of a bucket or prefix back, after a dry run."""
 
+import contextlib
+import logging
 import os
+import re
 import sys
+import tempfile
 import time
-from typing import TYPE_CHECKING, Annotated
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Annotated, TypeVar
 
 import typer
 
-from crdtkv.backup.bucket_plan import check_confined
 from crdtkv.backup.undeleting import Undelete
+from crdtkv.backup.undo_target import Target
 from crdtkv.cli.arguments import no_url
-from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, Places, opened
-from crdtkv.cli.cluster.backup_repository import utc
+from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, Places
 from crdtkv.cli.cluster.backup_times import At
+from crdtkv.cli.cluster.backup_undo_source import Source
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
-from crdtkv.cli.output import as_json, complain, shown, table
-from crdtkv.cli.session import cluster_of, with_client
+from crdtkv.cli.output import EXIT_NO, as_json, complain, shown, table
+from crdtkv.cli.session import cluster_of, connection_to, with_client
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
+from crdtkv.client.host import SEVERAL_WINNERS
 from crdtkv.client.internal import clock_of
-from crdtkv.errors import InvalidRequest, UnknownBucket
+from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, UnknownBucket
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.transfer import cluster_time
+from crdtkv.transfer.importing import Retries
 from crdtkv.transfer.tally import Tally
 
-if TYPE_CHECKING:
-    from crdtkv.backup.backup_files import Backup
-
+T = TypeVar("T")
 _TIMEOUT_S = 10.0
+_WRITING = ("written", "overwritten", "removed", "partly_kept")
 _COLUMNS = {
     "written": "to bring back",
     "overwritten": "to overwrite",
     "removed": "to remove",
+    "partly_kept": "to undo in part",
     "kept": "changed, kept",
     "unchanged": "unchanged",
     "expired": "expired",
@@ -56,59 +67,106 @@ def undelete(
     cache: Cache = None,
     allow_relocation: AllowRelocation = False,
     at: At = None,
+    until: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help="Undo only what changed between --at and this time, and not since."),
+    ] = None,
 ) -> None:
-    """Bring deleted keys back, or roll keys back to a time.
+    """Bring deleted keys back, undo the changes of a period, or roll keys back to a time.
 
-    Shows what would be written, then asks for confirmation. Run it again to resume.
+    Shows what would be written, then asks for confirmation. Lists every key that it leaves different. Run it again to
+    resume.
     """
-    cluster, rolls_back = cluster_of(config), overwrite and at is not None
+    if until is not None and (at is None or overwrite):
+        raise InvalidRequest("--until requires --at, and cannot be combined with --overwrite")
+    if re.search(r"#big:[0-9a-f]{1,2}$", prefix):
+        complain("this prefix selects only a part of a big collection: end it with #big: to select all")
+    cluster, rolls_back, start = cluster_of(config), overwrite and at is not None, os.fsencode(prefix)
+    logging.getLogger("crdtkv.client").addFilter(_concerns_operators)
 
-    async def described(client: Client) -> BucketDescription:
-        live = await live_buckets(client, cluster)
-        if bucket not in live:
-            raise UnknownBucket(f"the cluster has no bucket {bucket!r}: create it first")
-        return live[bucket]
+    async def run(is_dry: bool, tell: Callable[[str], None], target: Target) -> tuple[Undelete, Tally, bool]:
+        await _probe(target, start, needs_all=until is not None and not allow_incomplete)
+        with progress_bar("comparing" if is_dry else "writing") as progress:
+            tally = Tally(progress)
+            work = Undelete(target, tally, tell, is_dry, overwrite)
+            await act(work)
+        return work, tally, rolls_back and not target.lists_all
 
-    def run(backup: "Backup", is_dry: bool) -> tuple[Undelete, Tally]:
-        start = os.fsencode(prefix)
-        if rolls_back and bucket in backup.omitted_buckets:  # it would pass for an empty one
-            raise InvalidRequest(f"bucket {bucket!r} cannot be rolled back: it was stored only in other data centers")
-        backup.select([bucket], b"" if rolls_back else start, allow_incomplete)  # all its keys may be newer
-        entries = backup.read([bucket], start)
-
-        async def act(client: Client) -> tuple[Undelete, Tally]:
-            with progress_bar("comparing" if is_dry else "writing") as progress:
-                tally = Tally(progress)
-                work = Undelete(client, tally, is_dry, overwrite)
-                await (work.roll_back(entries, bucket, start) if rolls_back else work.run(entries))
-            return work, tally
-
-        return with_client(config, dc, "LOCAL_QUORUM", _TIMEOUT_S, act)
-
-    target = with_client(config, dc, None, _TIMEOUT_S, described)  # before a long download
+    described = partial(_described, cluster, bucket)
+    _, description = with_client(config, dc, None, _TIMEOUT_S, described)  # before a long download
     clock = with_client(config, dc, None, _TIMEOUT_S, clock_of)
-    with cluster_time.following(clock), opened(places, name, cache, allow_incomplete, at, [bucket]) as backup:
-        if not allow_relocation and (saved := backup.buckets.get(bucket)):
-            check_confined(bucket, saved, target, cluster.datacenters)
-        plan, tally = run(backup, is_dry=True)
-        count = sum(tally.counts.get(outcome, 0) for outcome in ("written", "overwritten", "removed"))
+    source = Source(cluster, description, start, places, name, cache, allow_incomplete, allow_relocation)
+    data = source.moment(at, rolls_back) if at is None or until is None else source.window(at, until)
+    with cluster_time.following(clock), data as (title, act), tempfile.TemporaryFile("w+", encoding="utf-8") as lines:
+        plan, tally, is_incomplete = _with_target(config, dc, described, partial(run, True, partial(print, file=lines)))
+        count = sum(tally.counts.get(outcome, 0) for outcome in _WRITING)
         if not json_output:
-            source = "the data" if at else f"backup {backup.nodes[0].name}"
-            _show(plan, f"dry run with {source} of {utc(backup.made_at_s)} UTC")
-        if at and not overwrite:
-            complain("keys that were changed or created since are kept: to roll them back, pass --overwrite")
+            _show(plan, f"dry run with {title}")
+        if at and not overwrite and until is None:
+            complain("keys that were changed or created since are kept: to roll them back, pass --until or --overwrite")
         if dry_run or not count or tally.failures:
+            lines.seek(0)
+            for line in lines:
+                complain(line.removesuffix("\n"))
             if json_output:
-                as_json({**_optional(tally), **tally.counts, "dry_run": True})
+                as_json({**_optional(tally), **tally.counts, "uncertain": plan.uncertain, "dry_run": True})
             complain("nothing was written")
-            exit_on_failures(tally)
-            return
-        if not yes:
-            _confirm(count)
-        began = time.monotonic()
-        _, tally = run(backup, is_dry=False)
-    report(json_output, time.monotonic() - began, {**tally.counts, **_optional(tally)}, dry_run=False)
+        else:
+            if not yes:
+                _confirm(count)
+            began = time.monotonic()
+            work, tally, is_incomplete = _with_target(config, dc, described, partial(run, False, complain))
+            counts = {**tally.counts, **_optional(tally)}
+            report(json_output, time.monotonic() - began, counts, uncertain=work.uncertain, dry_run=False)
     exit_on_failures(tally)
+    if is_incomplete:
+        complain("a data center could not be searched for newer keys: run the command again when it can be reached")
+        raise typer.Exit(0 if allow_incomplete else EXIT_NO)
+
+
+async def _described(cluster: ClusterConfig, bucket: str, client: Client) -> tuple[str, BucketDescription]:
+    found = (await live_buckets(client, cluster)).get(bucket)
+    if found is None:
+        raise UnknownBucket(f"the cluster has no bucket {bucket!r}: create it first")
+    served_by = found.served_by or found.datacenters or [*cluster.datacenters]  # an old release does not say
+    return client.datacenter, replace(found, served_by=served_by)
+
+
+async def _probe(target: Target, prefix: bytes, needs_all: bool) -> None:
+    await Retries().run(partial(target.probe, prefix))
+    if target.outage:
+        problem = f"not every data center of the bucket answers ({target.outage})"
+        if needs_all:
+            raise NoNodeReachable(f"{problem}: to disregard their latest writes, pass --allow-incomplete")
+        complain(problem)
+
+
+def _with_target(
+    config: Path,
+    dc: str | None,
+    described: Callable[[Client], Awaitable[tuple[str, BucketDescription]]],
+    act: Callable[[Target], Awaitable[T]],
+) -> T:
+    """Run `act` with the bucket where it is now, through a client of each of its data centers that can be reached."""
+    own, bucket = with_client(config, dc, None, _TIMEOUT_S, described)
+    others = {}
+    for name in sorted(set(bucket.served_by) - {own}):
+        with contextlib.suppress(CrdtkvError):  # the configuration may lack it
+            others[name] = connection_to(config, name, None, _TIMEOUT_S)
+
+    async def run(client: Client) -> T:
+        async with contextlib.AsyncExitStack() as stack:
+            clients = {own: client}
+            for name, connecting in others.items():
+                with contextlib.suppress(CrdtkvError):
+                    clients[name] = await stack.enter_async_context(connecting)
+            return await act(Target(clients, bucket))
+
+    return with_client(config, dc, None, _TIMEOUT_S, run)
+
+
+def _concerns_operators(record: logging.LogRecord) -> bool:
+    return record.msg != SEVERAL_WINNERS
 
 
 def _confirm(count: int) -> None:
@@ -118,12 +176,17 @@ def _confirm(count: int) -> None:
 
 
 def _optional(tally: Tally) -> dict[str, int]:
-    return {outcome: tally.counts.get(outcome, 0) for outcome in ("kept", "overwritten", "removed")}
+    return {
+        outcome: tally.counts.get(outcome, 0)
+        for outcome in ("kept", "overwritten", "removed", "partly_kept", "contested")
+    }
 
 
 def _show(plan: Undelete, title: str) -> None:
     rows = [[kind, *(counts[outcome] for outcome in _COLUMNS)] for kind, counts in sorted(plan.by_type.items())]
     table(title, ("type", *_COLUMNS.values()), rows)
-    for outcome in ("written", "overwritten", "removed", "kept"):
+    for outcome in (*_WRITING, "kept"):
         if keys := plan.examples.get(outcome):
             complain(f"{_COLUMNS[outcome]}, for example: {', '.join(map(shown, sorted(keys)))}")
+    if plan.uncertain:
+        complain(f"{plan.uncertain:,} keys are uncertain; --dry-run lists them")

@@ -1,0 +1,122 @@
+"""`Content`: what a key shows at one time, divided into the parts that an undo compares.
+
+A *part* is a member of a set or board, or any other value, in the key itself or in a field of a map. The siblings of a
+register are one part.
+"""
+
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.expiries import Expiries
+from crdtkv.crdt.slots import Slots, shown_dots
+from crdtkv.encoding import cbor
+from crdtkv.ids import printable
+from crdtkv.transfer.lifetimes import Expiry, is_same, part_expiries
+from crdtkv.transfer.record_commit import FieldPath
+from crdtkv.transfer.records import CUTOFF, Record, record_of, values_in, with_cutoff
+
+WITH_MEMBERS = ("set", "rwset", "gset", "board")
+
+
+class Place(NamedTuple):
+    """Where a part is in its key; `member` is encoded, and empty for a value without members."""
+
+    path: FieldPath = ()
+    member: bytes = b""
+
+    def __str__(self) -> str:
+        words = [f"field {printable(name)}" for name in self.path[1::2]]
+        return ", ".join([*words, f"member {_shown(self.member)}"] if self.member else words) or "value"
+
+
+class Part(NamedTuple):
+    """A value, the `writes` that made it, and its `record` unless it is a member. That of a set has the value None."""
+
+    value: Any
+    expiry: Expiry
+    writes: frozenset[Any]
+    record: Record | None = None
+
+    def __str__(self) -> str:
+        if type(self.value) is tuple:
+            return " | ".join(map(_shown, self.value))
+        return "present" if self.value is None else repr(self.record["value"] if self.record else self.value)
+
+
+class Content(NamedTuple):
+    """The parts of a key, and the expiry that `expire` gave it, which theirs include."""
+
+    parts: dict[Place, Part]
+    cutoff: Expiry = None
+
+    def agrees(self, other: "Content", place: Place) -> bool:
+        """Return whether both have the same value and expiry in a place, whatever the cutoffs of collections are."""
+        mine, theirs = self.parts.get(place), other.parts.get(place)
+        if mine is None or theirs is None or mine.value != theirs.value:
+            return mine is theirs
+        if is_same(mine.expiry, theirs.expiry):
+            return True
+        if place == Place():
+            return False
+        if mine.writes == theirs.writes and not is_same(self.cutoff, other.cutoff):
+            return True  # a cutoff hides the part's own expiry
+        return mine.expiry == self.cutoff and theirs.expiry == other.cutoff
+
+    def continues(self, earlier: "Content", place: Place) -> bool:
+        """Return whether a place was not written since an earlier content, not even with an equal value."""
+        part = self.parts.get(place)
+        return self.agrees(earlier, place) and (part is None or part.writes == earlier.parts[place].writes)
+
+    def differences(self, other: "Content") -> set[Place]:
+        """Return the places in which the two do not agree."""
+        return {place for place in self.parts.keys() | other.parts.keys() if not self.agrees(other, place)}
+
+    def equals(self, other: "Content") -> bool:
+        """Return whether all parts and the cutoffs agree."""
+        return is_same(self.cutoff, other.cutoff) and not self.differences(other)
+
+
+def content_at(stored: Entry, at_s: float) -> Content:
+    """Return what a stored entry shows at a Unix time."""
+    seen = stored.at(from_wall_ms(int(1000 * at_s)))
+    return content_of(seen.state, seen.expiries, with_cutoff({}, stored).get(CUTOFF))
+
+
+def content_of(state: Any, expiries: Expiries, cutoff: Expiry) -> Content:
+    """Return the content of a visible state, or of None."""
+    parts = {} if state is None or state.is_empty else dict(_parts((), state, expiries))
+    return Content(parts, cutoff if parts else None)
+
+
+def _parts(path: FieldPath, state: Any, expiries: Expiries) -> Iterator[tuple[Place, Part]]:
+    kind = state.type_tag
+    if kind == "map":
+        for field, inner in state.shown():
+            yield from _parts((*path, *field), inner, expiries)
+    elif kind == "board":
+        for member, expiry in part_expiries(state, expiries).items():
+            score = state.scores[member]
+            yield Place(path, member), Part(score.value, expiry, frozenset([*score.sets, *_counted(score.slots)]))
+    elif kind in WITH_MEMBERS:
+        for member, expiry in part_expiries(state, expiries).items():
+            yield Place(path, member), Part(None, expiry, frozenset(state.groups[member]))
+    elif kind == "bcounter":
+        if state.value:  # it cannot be deleted, and one that was never written reads 0 too
+            used = sum(share.used for share in state.shares.values())  # its dots also change when rights move
+            yield Place(path), Part(state.value, None, frozenset([used]), record_of("", state))
+    else:
+        record = record_of("", state, expiries)
+        value = tuple(values_in(record)) if kind in ("register", "lww") else record.get("sketch", record["value"])
+        writes = frozenset(_counted(state.slots) if kind == "counter" else state.dots())
+        yield Place(path), Part(value, record.pop("expires_at_s", None), writes, record)
+
+
+def _counted(slots: Slots) -> list[Dot]:
+    return [dot for actor in slots for dot in shown_dots(slots, actor)]
+
+
+def _shown(encoded: bytes) -> str:
+    return repr(cbor.decode_value(encoded))

@@ -1,0 +1,138 @@
+"""What an undo makes of one key, given its good content and what it holds now. Nothing here reads or writes.
+
+Contents are always compared as of one time, so an expiry that merely passes is no change.
+"""
+
+from typing import NamedTuple
+
+from crdtkv.backup.times import shown_time
+from crdtkv.backup.undo_content import Content, Part, Place, content_at
+from crdtkv.causality.context import CausalContext
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.number import MAX_WHOLE
+from crdtkv.crdt.traces import TRACED
+from crdtkv.transfer.lifetimes import Expiry, earliest, is_past, is_same
+
+
+class Verdict(NamedTuple):
+    """What a key is to hold. `kept` says what stays different from the good content, and `doubt` what may be wrong."""
+
+    wanted: Content
+    kept: str = ""
+    doubt: str = ""
+
+
+class History(NamedTuple):
+    """A key at the start and the end of a window, and after the `RESOLUTION_MS` by which each may lag."""
+
+    start: Entry
+    after_start: Entry
+    end: Entry
+    after_end: Entry
+
+
+def undeleted(good: Content, now: Content, is_big: bool) -> Verdict:
+    """Bring back a key that is absent, or as an interrupted run left it: a part of `good`, all written since.
+
+    A key of a big collection also comes back around newer members.
+    """
+    if now.equals(good):
+        return Verdict(now)
+    if any(part.writes & good.parts[place].writes for place, part in now.parts.items() if place in good.parts):
+        return Verdict(now, "changed since")
+    others = {place for place in now.parts if not _is_begun(place, now, good)}
+    if not others:
+        return Verdict(good)
+    if not is_big:
+        return Verdict(now, "changed since")
+    kept = [_line(place, was=good, now=now) for place in sorted(others & good.parts.keys())]
+    return Verdict(_mixed(now, good, good.parts.keys() - others, now.cutoff), "; ".join(kept))
+
+
+def overwritten(good: Content, now: Content, is_big: bool) -> Verdict:
+    """Replace a key. The newer members of a big collection stay, as they do in its keys that the backup lacks."""
+    if not is_big:
+        return Verdict(good)
+    known = {place.path[:2] or place.member for place in good.parts}
+    newer = {place for place in now.parts if (place.path[:2] or place.member) not in known}
+    kept = [_line(place, was=good, now=now) for place in sorted(newer)]
+    return Verdict(_mixed(good, now, newer, good.cutoff), "; ".join(kept))
+
+
+def reverted(history: History, end_s: float, now: Content, seen: CausalContext, now_s: float, is_big: bool) -> Verdict:
+    """Return the parts that changed in a window, and not since, to their start. `seen` is the key's present context."""
+    start, after_start, end, after_end = [content_at(entry, end_s) for entry in history]
+    good, bad = content_at(history.start, now_s), content_at(history.end, now_s)
+    damaged = (start.differences(end) | good.differences(bad)) & now.differences(good)
+    undone = {place for place in damaged if now.continues(bad, place) or now.continues(end, place)}
+    if not now.parts and not is_big and _is_deleted_since(history.end, bad, seen):
+        undone.clear()
+    if is_past(content_at(history.start, 0).cutoff, now_s) and not now.equals(bad):
+        undone.clear()  # the key would have expired, but is in use: its old parts are no damage
+    kept = [_line(place, was=start, became=end, now=now) for place in sorted(damaged - undone)]
+
+    cutoff = now.cutoff
+    if good.parts and not is_same(good.cutoff, now.cutoff) and Place() not in damaged - undone:
+        is_damaged = bool(undone) if not now.parts else not (bad.parts and is_same(good.cutoff, bad.cutoff))
+        # A key that has begun anew must not lose its new parts to the old expiry.
+        is_harmless = all(is_same(part.expiry, earliest(part.expiry, good.cutoff)) for part in now.parts.values())
+        if is_damaged and is_same(now.cutoff, bad.cutoff) and (bad.parts or is_harmless):
+            cutoff = good.cutoff
+        elif is_damaged:
+            kept.append(f"expiry: was {_time(good.cutoff)}, became {_time(end.cutoff)}, now {_time(now.cutoff)}")
+    wanted = _mixed(now, good if bad.parts else Content(good.parts), undone, cutoff)
+
+    doubts = [
+        *_doubts("--at", start, after_start, wanted, content_at(history.after_start, now_s)),
+        *_doubts("--until", end, after_end, wanted, good),
+    ]
+    return Verdict(wanted, "; ".join(kept), "; ".join(doubts))
+
+
+def _doubts(option: str, before: Content, after: Content, wanted: Content, otherwise: Content) -> list[str]:
+    """Name the changes that may precede a time although its data lacks them, if the result would be `otherwise`."""
+    places = sorted(before.differences(after) & wanted.differences(otherwise))
+    lines = [_line(place, was=before, became=after) for place in places]
+    if not is_same(before.cutoff, after.cutoff) and not is_same(wanted.cutoff, otherwise.cutoff):
+        lines.append(f"expiry: was {_time(before.cutoff)}, became {_time(after.cutoff)}")
+    return [f"{line} close to {option}" for line in lines]
+
+
+def _is_deleted_since(end: Entry, bad: Content, seen: CausalContext) -> bool:
+    """Judge an absent key. Nodes also advance a context, when they prune traces or remove expired values."""
+    return bool(bad.parts) or (end.is_tombstone and end.type_tag not in TRACED and not end.context.descends(seen))
+
+
+def _is_begun(place: Place, now: Content, good: Content) -> bool:
+    """Return whether a part is as wanted, or after the first writes of its siblings or of a very large score."""
+    part, wanted = now.parts[place], good.parts.get(place)
+    if wanted is None:
+        return False
+    if type(part.value) is tuple and set(part.value) < set(wanted.value):
+        return True
+    first = max(-MAX_WHOLE, min(wanted.value, MAX_WHOLE)) if type(wanted.value) is int else wanted.value
+    expiry = part.expiry if now.cutoff else earliest(part.expiry, good.cutoff)
+    return part.value in (first, wanted.value) and is_same(expiry, wanted.expiry)
+
+
+def _mixed(base: Content, other: Content, places: set[Place], cutoff: Expiry) -> Content:
+    """Return `base` with some places as in `other`. What expired with its key does so under the new cutoff."""
+    parts = {
+        place: part._replace(expiry=cutoff) if part.expiry == source.cutoff else part
+        for source, is_taken in ((base, False), (other, True))
+        for place, part in source.parts.items()
+        if (place in places) == is_taken
+    }
+    return Content(parts, cutoff if parts else None)
+
+
+def _line(place: Place, **contents: Content) -> str:
+    return f"{place}: " + ", ".join(f"{word} {_shown(one.parts.get(place))}" for word, one in contents.items())
+
+
+def _shown(part: Part | None) -> str:
+    return "absent" if part is None else f"{part} until {_time(part.expiry)}" if part.expiry else str(part)
+
+
+def _time(expiry: Expiry) -> str:
+    return "none" if expiry is None else shown_time(round(1000 * expiry))
