@@ -1,7 +1,5 @@
 """`backup undelete`, and the other verbs at a directory destination."""
 
-import contextlib
-import itertools
 import time
 from functools import partial
 from pathlib import Path
@@ -9,18 +7,13 @@ from pathlib import Path
 import pytest
 
 import crdtkv
-from crdtkv.backup.undeleting import Undelete
-from crdtkv.client.expiring import cutoff_s_of
-from crdtkv.client.value_ref import ValueRef
-from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.number import MAX_WHOLE
-from crdtkv.ids import identity_of, parse_identity
 from crdtkv.local.cluster import LocalCluster
-from crdtkv.transfer.tally import Tally
 from tests.integration import program
 from tests.integration.test_cli_moving import content, fill
+from tests.unit.documentation.test_recipes import PAGE, definitions, recipes
 
 from .test_backup import alone
+from .test_point_in_time import archiving, covered, iso
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
@@ -85,61 +78,48 @@ async def test_deleted_keys_come_back_with_their_types_and_expiries_and_others_s
         assert (await run("verify", place)).code == 0
 
 
-class Killed(Exception):
-    pass
+async def test_a_period_is_undone_and_an_erased_user_stays_erased_after_each_recovery(tmp_path: Path) -> None:
+    erase_users, place = definitions(PAGE.with_name("erasure.md")).erase_users, str(tmp_path / "backups")
 
+    async def run(*words):
+        done = await program.run("backup", *words, cwd=cluster.directory)
+        assert done.code == 0, done.err
+        return done
 
-@pytest.mark.interpreted
-async def test_a_second_run_completes_a_key_wherever_the_first_was_interrupted(tmp_path, monkeypatch) -> None:
-    change, writes_left = ValueRef.change, -1
+    async def everything():
+        buckets = kv, kv.bucket("locks")
+        return {key: entry.value for one in buckets async for key, entry in one.keys_of(None).scan()}
 
-    def change_until_killed(*arguments, **named):
-        nonlocal writes_left
-        writes_left -= 1
-        if writes_left == -1:
-            raise Killed
-        return change(*arguments, **named)
+    async def check_erasure():
+        assert await everything() != erased
+        await erase_users(kv, {"u17"})
+        assert await everything() == erased
 
-    async def stored(identity: bytes) -> Entry:
-        [(encoded,)] = (await kv.inspect(identity)).values()
-        return Entry.from_bytes(encoded)
-
-    async def undelete(identity: bytes, saved: Entry) -> str:
-        return await Undelete(kv, Tally(), is_dry=False)._undelete(parse_identity(identity), saved)
-
-    monkeypatch.setattr(ValueRef, "change", change_until_killed)
-    async with LocalCluster(alone(), tmp_path) as cluster, crdtkv.connect(cluster.config) as kv:
-        await kv.set("k").add("with the key")
-        await kv.set("k").add("earlier", ttl=3000)
-        await kv.set("all earlier").add("earlier", ttl=3000)
-        await kv.counter("k").increment(5)
-        await kv.flag("k").enable()
-        await kv.hll("k").add("a")
-        await kv.maxreg("k").set(3)
-        await kv.board("k").set("huge", MAX_WHOLE)
-        await kv.board("k").increment("huge", 5)
-        await kv.map("k").counter("visits").increment(2)
-        await kv.map("k").set("tags").add("a")
-        kinds = ("set", "counter", "flag", "hll", "maxreg", "board", "map")
-        for key in (("set", "all earlier"), *((kind, "k") for kind in kinds)):
-            handle, identity = kv.bucket("default").of_type(*key), identity_of("default", *key)
-            await handle.expire(9000)
-            before = await handle.entry()
-            saved = await stored(identity)
-            for writes in itertools.count(1):
-                await handle.delete()
-                writes_left = writes
-                with contextlib.suppress(Killed):
-                    await undelete(identity, saved)
-                was_killed, writes_left = writes_left < 0, -1
-                assert await undelete(identity, saved) == ("written" if was_killed else "unchanged"), (key, writes)
-                after = await handle.entry()
-                assert after.value == before.value, (key, writes)
-                assert await cutoff_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), key
-                if not was_killed:
-                    break
-            assert (writes > 1) == (key[0] in ("set", "flag", "maxreg")), "the others are one atomic write"
-
-        saved = await stored(identity)
-        await handle.persist()  # by a user, so it stays
-        assert await undelete(identity, saved) == "kept"
+    async with LocalCluster(alone(), tmp_path / "old") as cluster, crdtkv.connect(cluster.config) as kv:
+        for user in ("u18", "u17"):
+            erased = await everything() | {"user:u17": {"erased": True}}
+            await recipes.sign_up(kv, user, f"{user}@example.com")
+            await recipes.post(kv, user, "joined")
+            await kv.board(f"cart:{user}").increment("lamp")
+        async with archiving(cluster, place, tmp_path / "archiver.log"):
+            good = iso(await covered(place))
+            await covered(place)
+            await kv.delete_prefix("user:")
+            bad = iso(await covered(place))
+            await erase_users(kv, {"u17"})
+            await kv.put("user:u19", "later")
+            undelete = partial(run, "undelete", place, "--yes", "--json", "--at", good, "--bucket")
+            done = await undelete("default", "--until", bad)
+        assert (done.json["written"], done.json["kept"]) == (1, 1)
+        assert "kept: default/register/user:u17: value: was {'email'" in done.err
+        assert await everything() == erased | {"user:u19": "later"}
+        await kv.delete("user:u19")
+        for wrong in (("--at", bad, "--until", good), ("--until", bad), ("--at", good, "--until", "soon")):
+            refused = await program.run("backup", "undelete", place, "-b", "default", *wrong, cwd=cluster.directory)
+            assert (refused.code, "--until" in refused.err) == (2, True)
+        await undelete("locks")
+        await undelete("default", "--overwrite")
+        await check_erasure()
+    async with LocalCluster(alone(), tmp_path / "new") as cluster, crdtkv.connect(cluster.config) as kv:
+        await run("restore", place, "--at", good)
+        await check_erasure()

@@ -14,12 +14,12 @@ PAGE = Path(__file__).parents[3] / "docs/recipes.md"
 pytestmark = pytest.mark.crdtkv(nodes=1, buckets={"locks": {"conditional_datacenter": "eu"}})
 
 
-def definitions():
-    """Return the functions and classes of the page, without running its examples."""
-    tree = ast.parse("\n".join(block.text for block in blocks_of(PAGE) if block.language == "python"))
-    kinds = ast.Import, ast.ImportFrom, ast.AsyncFunctionDef, ast.ClassDef
-    tree.body, names = [node for node in tree.body if isinstance(node, kinds)], {}
-    exec(compile(tree, PAGE, "exec"), names)
+def definitions(page=PAGE):
+    """Return the functions and classes of a page, without running its examples."""
+    tree = ast.parse("\n".join(block.text for block in blocks_of(page) if block.language == "python"))
+    kinds = ast.Import, ast.ImportFrom, ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef
+    tree.body, names = [node for node in tree.body if isinstance(node, kinds)], {"SECRET": b"secret"}
+    exec(compile(tree, page, "exec"), names)
     return SimpleNamespace(**names)
 
 
@@ -49,6 +49,7 @@ async def test_an_address_gets_one_owner(sides, impatient):
     heal()
     assert [await recipes.sign_up(us, user, "A@example.com") for user in ("eve", "ada")] == [False, True]
     assert await us.get("user:eve") is None
+    assert ["example" in key async for key in eu.bucket("locks").range_keys()] == [False]
 
 
 async def test_feeds_merge_in_the_order_of_time(sides):
