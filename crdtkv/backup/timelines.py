@@ -84,8 +84,7 @@ def in_service(timelines: Sequence[Timeline], at_ms: float, own: Identity | None
     """Return the timelines that may be meant for a time, by a command that works on its `own` cluster, or on none."""
     usable = [one for one in timelines if one.newest().is_complete] or timelines
     begun = [one for one in usable if one.first_ms <= at_ms] or usable[:1]
-    if own and (mine := [one for one in begun if one.identity.matches(own)]):
-        return [max(mine, key=lambda one: one.last_ms)]
+    begun = [one for one in begun if own and one.identity.matches(own)] or begun
     real = [one for one in begun if not any(map(one.rehearses, timelines))] or begun
     gone_ms = min(at_ms, max(one.last_ms for one in real)) - GONE_AFTER_MS
     ends_ms = [one.last_ms for one in real if any(other is not one and other.succeeds(one) for other in real)]

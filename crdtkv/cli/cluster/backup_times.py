@@ -1,8 +1,11 @@
 """Times in the `backup` verbs: options such as `--at`, and a notice wherever the local clock decides a result."""
 
+import asyncio
+import contextlib
 import re
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -10,9 +13,15 @@ import typer
 from crdtkv.backup.repository import LATEST
 from crdtkv.backup.times import shown_time
 from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.cli.client_url import url_in
 from crdtkv.cli.output import complain
+from crdtkv.cli.session import is_embedded
+from crdtkv.client.cluster_clock import ClusterClock
+from crdtkv.client.connecting import connect
+from crdtkv.client.internal import clock_of
+from crdtkv.config.loader import load
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.transfer import cluster_time
 
 At = Annotated[
@@ -22,6 +31,11 @@ At = Annotated[
         help="Use the data at a time, from the archive: ISO 8601 (UTC unless it has an offset), `10m ago` or `latest`.",
     ),
 ]
+ClockOf = Annotated[
+    Path,
+    typer.Option("--config", "-c", envvar="CRDTKV_CONFIG", help="Take the time from this cluster, if it is running."),
+]
+_ANSWER_S = 1.0
 _UNITS = {"seconds": 1, "secs": 1, "minutes": 60, "mins": 60, "hours": 3600, "days": 86_400}
 _AMOUNT = r"([0-9]{1,9}(?:\.[0-9]+)?) *([a-z]+) *"
 _YEARS = range(1970, 9999)
@@ -74,6 +88,19 @@ def time_ms_of(text: str, option: str = "--at") -> int | None:
     return round(1_000_000 * at.replace(tzinfo=at.tzinfo or UTC).timestamp()) // 1000
 
 
+def following_cluster(config: Path) -> contextlib.AbstractContextManager[None]:
+    """Follow the time of a cluster, if one is configured and answers at once."""
+
+    async def ask() -> ClusterClock:
+        async with connect(url_in(config) or load(config), timeout=_ANSWER_S) as client:
+            return await clock_of(client)
+
+    with contextlib.suppress(CrdtkvError):
+        if not is_embedded(config):
+            return cluster_time.following(asyncio.run(ask()))
+    return contextlib.nullcontext()
+
+
 def noting_expiries(entries: Iterable[tuple[bytes, Entry]], made_at_s: float) -> Iterator[tuple[bytes, Entry]]:
     """Pass on the entries of a backup, then say how many have lost values since it was made, by the local clock.
 
@@ -85,7 +112,7 @@ def noting_expiries(entries: Iterable[tuple[bytes, Entry]], made_at_s: float) ->
         now = from_wall_ms(int(1000 * cluster_time.now_s()))
         if now > made_at and entry.state_at(now) is not entry.state and entry.at(now) != entry.at(made_at):
             count += 1
-    if count:
+    if count and not cluster_time.is_known():
         _tell_of_clock(f"values of {count:,} keys are left out, because they have expired since the backup")
 
 

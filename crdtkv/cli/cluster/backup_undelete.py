@@ -15,6 +15,7 @@ from typing import Annotated, TypeVar
 
 import typer
 
+from crdtkv.archive.identity import Identity
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.backup.undo_target import Target
 from crdtkv.cli.arguments import no_url
@@ -27,6 +28,7 @@ from crdtkv.cli.output import EXIT_NO, as_json, complain, shown, table
 from crdtkv.cli.session import cluster_of, connection_to, with_client
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
+from crdtkv.client.cluster_clock import ClusterClock
 from crdtkv.client.host import SEVERAL_WINNERS
 from crdtkv.client.internal import clock_of
 from crdtkv.config.model import ClusterConfig
@@ -94,8 +96,8 @@ def undelete(
 
     described = partial(_described, cluster, bucket)
     _, description = with_client(config, dc, None, _TIMEOUT_S, described)  # before a long download
-    clock = with_client(config, dc, None, _TIMEOUT_S, clock_of)
-    source = Source(cluster, description, start, places, name, cache, allow_incomplete, allow_relocation)
+    clock, identity = with_client(config, dc, None, _TIMEOUT_S, _clock_and_identity)
+    source = Source(cluster, description, start, places, name, cache, allow_incomplete, allow_relocation, identity)
     data = source.moment(at, rolls_back) if at is None or until is None else source.window(at, until)
     with cluster_time.following(clock), data as (title, act), tempfile.TemporaryFile("w+", encoding="utf-8") as lines:
         plan, tally, is_incomplete = _with_target(config, dc, described, partial(run, True, partial(print, file=lines)))
@@ -132,6 +134,10 @@ async def _described(cluster: ClusterConfig, bucket: str, client: Client) -> tup
     return client.datacenter, replace(found, served_by=served_by)
 
 
+async def _clock_and_identity(client: Client) -> tuple[ClusterClock, Identity]:
+    return await clock_of(client), Identity.of([client.topology])
+
+
 async def _probe(target: Target, prefix: bytes, needs_all: bool) -> None:
     await Retries().run(partial(target.probe, prefix))
     if target.outage:
@@ -160,6 +166,7 @@ def _with_target(
             for name, connecting in others.items():
                 with contextlib.suppress(CrdtkvError):
                     clients[name] = await stack.enter_async_context(connecting)
+            stack.enter_context(cluster_time.following(await clock_of(client)))
             return await act(Target(clients, bucket))
 
     return with_client(config, dc, None, _TIMEOUT_S, run)

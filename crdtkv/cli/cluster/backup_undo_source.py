@@ -9,8 +9,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_confined
 from crdtkv.backup.repository import LATEST
+from crdtkv.backup.selection import Purpose
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.backup.undo_index import Index, temporary_index
@@ -33,7 +35,7 @@ Opened = tuple[str, Callable[[Undelete], Awaitable[None]]]
 
 @dataclass(frozen=True)
 class Source:
-    """The selected keys, and the options of the command that say where to find them."""
+    """The selected keys, and the options of the command that say where to find them. `identity` is the cluster's."""
 
     cluster: ClusterConfig
     bucket: BucketDescription
@@ -43,11 +45,12 @@ class Source:
     cache: Path | None
     allow_incomplete: bool
     allow_relocation: bool
+    identity: Identity
 
     @contextlib.contextmanager
     def moment(self, at: str | None, rolls_back: bool) -> Iterator[Opened]:
         """Open a backup, or the data at a time."""
-        with opened(self.places, self.name, self.cache, self.allow_incomplete, at, [self.bucket.name]) as data:
+        with self._opened(self.cache, at) as data:
             self._check(data, removes=rolls_back)
             title = f"{'the data' if at else f'backup {data.nodes[0].name}'} of {utc(data.made_at_s)} UTC"
             entries = partial(data.read, [self.bucket.name], self.prefix)
@@ -74,11 +77,15 @@ class Source:
             complain(f"the period is --at {shown_time(start_ms)} --until {shown_time(end_ms)}")
             yield "the changes of that period", lambda work: work.revert(index.changed(), end_ms / 1000)
 
+    def _opened(self, cache: Path | None, at: str | None) -> contextlib.AbstractContextManager["Backup"]:
+        purpose = Purpose(self.identity)
+        return opened(self.places, self.name, cache, self.allow_incomplete, at, [self.bucket.name], purpose)
+
     def _load(self, index: Index, cache: Path, position: int, at_ms: int | None) -> int:
         if at_ms is not None:
             time.sleep(max(0, (at_ms + 1) / 1000 - cluster_time.now_s()))
         at = LATEST if at_ms is None else shown_time(at_ms)
-        with opened(self.places, self.name, cache, self.allow_incomplete, at, [self.bucket.name]) as data:
+        with self._opened(cache, at) as data:
             if not position or self.bucket.name in data.buckets:  # otherwise it was dropped
                 self._check(data, removes=True)
                 index.add(position, data.read([self.bucket.name], self.prefix, with_tombstones=True))
@@ -94,11 +101,7 @@ class Source:
 
 
 def _times_ms(at: str, until: str) -> tuple[int, int | None]:
-    start_ms, now_ms = time_ms_of(at), 1000 * cluster_time.now_s()
-    try:
-        end_ms = time_ms_of(until)
-    except InvalidRequest as error:
-        raise InvalidRequest(str(error).replace("--at", "--until", 1)) from None
+    start_ms, end_ms, now_ms = time_ms_of(at), time_ms_of(until, "--until"), 1000 * cluster_time.now_s()
     if start_ms is None or not start_ms < (now_ms if end_ms is None else end_ms) <= now_ms + RESOLUTION_MS:
         raise InvalidRequest("--until must be after --at, and not in the future")
     return start_ms, end_ms

@@ -24,7 +24,7 @@ from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_follow import follow
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_restore import abandon, restore
-from crdtkv.cli.cluster.backup_times import At, noting_expiries
+from crdtkv.cli.cluster.backup_times import At, ClockOf, following_cluster, noting_expiries
 from crdtkv.cli.cluster.backup_undelete import undelete
 from crdtkv.cli.cluster.backup_upload import name_or_time, upload
 from crdtkv.cli.data.progress import report
@@ -146,12 +146,14 @@ def delete(
     say("deleted")
 
 
-def verify(places: Places, name: OfName = None, json_output: Json = False, at: At = None) -> None:
+def verify(
+    places: Places, name: OfName = None, json_output: Json = False, at: At = None, config: ClockOf = CONFIG
+) -> None:
     """Check that a backup is intact and complete.
 
     Reads the whole backup. Exits with 0 if it has every write that a quorum acknowledged before it was taken.
     """
-    with opened(places, name, at=at, purpose=Purpose(only_checks=True)) as backup:
+    with following_cluster(config), opened(places, name, at=at, purpose=Purpose(only_checks=True)) as backup:
         entries = noting_expiries(backup.read(), backup.made_at_s)
         live = (parse_identity(identity) for identity, entry in entries if not cluster_time.visible(entry).is_tombstone)
         kinds = Counter((key.bucket, key.type_tag) for key in live)
@@ -192,6 +194,7 @@ def export(
     allow_incomplete: AllowIncomplete = False,
     cache: Cache = None,
     at: At = None,
+    config: ClockOf = CONFIG,
 ) -> None:
     """Export one bucket of a backup as JSON Lines.
 
@@ -200,7 +203,7 @@ def export(
     if len(set(bucket)) > 1:
         raise InvalidRequest(f"--bucket must name one bucket, not {', '.join(bucket)}: export each to its own file")
     began = time.monotonic()
-    with opened(places, name, cache, allow_incomplete, at, bucket) as backup:
+    with following_cluster(config), opened(places, name, cache, allow_incomplete, at, bucket) as backup:
         entries = backup.select(bucket, os.fsencode(prefix), allow_incomplete)
         counts = export_entries(noting_expiries(entries, backup.made_at_s), to)
     report(False, time.monotonic() - began, counts)

@@ -63,7 +63,7 @@ class Oracle:
         return self.machine.now_s
 
     def run(self, verb, *words, site=None, **options):
-        config = () if verb in ("export", "list", "prune") else ("--config", (site or self.site).file)
+        config = () if verb in ("list", "prune") else ("--config", (site or self.site).file)
         done = self.machine.run("backup", verb, PLACE, *words, *config, clock_error_s=self.clock_error_s, **options)
         self.counts[f"{verb}: exit {done.code}"] += 1
         return done

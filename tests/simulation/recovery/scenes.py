@@ -119,7 +119,7 @@ class Story:
                 self.applications.write(key, deletes=random.random() < 0.6)
         self.machine.sleep(random.choice((0.1, 4, 4)))
         how = {"overwrites": random.random() < 0.6}
-        if source[0] == "--at" and random.random() < 0.0:
+        if source[0] == "--at" and random.random() < 0.5:
             source, how = (*source, "--until", iso(self.now_s)), {"until": window_at(self.now_s)}
         self.applications.busy = [key for key in self.applications.keys if key.bucket == bucket]
         self.machine.sleep(random.uniform(0, 2))
