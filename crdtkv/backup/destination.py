@@ -43,6 +43,9 @@ class Destination(Protocol):
     def put_new(self, key: str, content: bytes) -> None:
         """Store an object durably unless the key has one. Read it to learn which of the two happened."""
 
+    def is_exclusive(self, own_key: str) -> bool:
+        """Return whether `put_new` is atomic, by trying it with a JSON object that only the caller writes."""
+
     def chunks(self, key: str) -> Iterator[bytes]:
         """Yield the content of an object; raises `MissingObject` if there is none."""
 
@@ -82,6 +85,14 @@ class Directory:
     def put_new(self, key: str, content: bytes) -> None:
         """Write a file beside its place, then link it there."""
         self._write(key, io.BytesIO(content), _link)
+
+    def is_exclusive(self, own_key: str) -> bool:
+        """Return whether the file system has hard links."""
+        with contextlib.suppress(OSError):
+            os.link(self.root / own_key, self.root / f"{own_key}{PARTIAL}")
+            os.unlink(self.root / f"{own_key}{PARTIAL}")
+            return True
+        return False
 
     def _write(self, key: str, content: IO[bytes], place: Callable[[str, Path], None]) -> None:
         path = self.root / key

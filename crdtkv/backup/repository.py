@@ -129,6 +129,12 @@ class Repository:
             InvalidRequest: another backup has taken the name.
         """
         name, numbers = manifest.name, itertools.count(2)
+        if self._may_be_overwritten(run, name):
+            if not may_rename:
+                raise InvalidRequest(
+                    f"another backup {name!r} is running, or was killed within five minutes: try again"
+                )
+            manifest = manifest.model_copy(update={"name": f"{name}-{run}"})
         while not self._claim(manifest):
             if not may_rename:
                 raise self._taken(name)
@@ -182,6 +188,19 @@ class Repository:
         if abs(self._clock() - marked_at_s) >= TRUSTED_S:
             raise StorageError(f"{self.destination.shown}: deleting files stalled and was stopped: run `backup prune`")
         return began_s if is_due else marked_at_s
+
+    def _may_be_overwritten(self, run: str, name: str) -> bool:
+        """Return whether another run may be about to take a name, at a destination that lets both have it.
+
+        Each run renews its reservation just before it looks here, so at least one of two sees the other.
+        """
+        listed, rivals = self.destination.listing(UNFINISHED), []
+        own = listed.pop(f"{run}.json", None)
+        for file, stored in listed.items():
+            if own and own.written_at_s - stored.written_at_s < LEASE_S:
+                with contextlib.suppress(MissingObject, UnreadableObject):
+                    rivals.append(self._read(UNFINISHED, file.removesuffix(".json")).name)
+        return name in rivals and not self.destination.is_exclusive(f"{UNFINISHED}/{run}.json")
 
     def _claim(self, manifest: Manifest) -> bool:
         """Store a manifest unless its name is taken; return whether the name is now its own."""

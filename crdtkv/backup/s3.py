@@ -103,6 +103,12 @@ class S3:
                 elif status != HTTPStatus.PRECONDITION_FAILED:
                     raise
 
+    def is_exclusive(self, own_key: str) -> bool:
+        """Return whether the server has conditional writes."""
+        content = b"".join(self.chunks(own_key))
+        self.put_new(own_key, content + b" ")
+        return b"".join(self.chunks(own_key)) == content
+
     def chunks(self, key: str) -> Iterator[bytes]:
         """Yield the content of an object; after a broken connection, continue at the same byte."""
         offset, failures = 0, _Failures()

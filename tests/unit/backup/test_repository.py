@@ -50,6 +50,9 @@ class Memory:
         self.before()
         self.objects.setdefault(key, (content, self.now_s))
 
+    def is_exclusive(self, own_key: str) -> bool:
+        return True
+
     def chunks(self, key: str) -> Iterator[bytes]:
         self.before()
         if key not in self.objects:
@@ -199,6 +202,21 @@ def test_a_prune_at_any_moment_of_another_fails_neither() -> None:
             break
         assert (repository.names(), memory.files) == (["later"], {b"later"})
     assert number > 5
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+def test_two_running_backups_never_claim_one_name_without_hard_links(tmp_path, monkeypatch, has_links):
+    def refuse(*_):
+        raise PermissionError
+
+    repository, manifest = Repository(Directory(tmp_path)), manifest_of("nightly")
+    for run in ("a", "b"):
+        repository.reserve(run, manifest)
+    if not has_links:
+        monkeypatch.setattr(os, "link", refuse)
+        with pytest.raises(InvalidRequest, match="another backup 'nightly' is running"):
+            repository.publish("a", manifest)
+    assert repository.publish("a", manifest, may_rename=True).name == ("nightly" if has_links else "nightly-a")
 
 
 def latest_in(repository: Repository) -> Manifest:
