@@ -40,6 +40,8 @@ class Oracle:
         self.machine, self.model, self.counts = machine, Model(), Counter()
         self.site = self.applications = None
         self.clock_error_s = 0.0
+        #: The options that limit backups and the archive to one data center.
+        self.scope = ()
         self.backups = []
         #: Every replica has the writes from before this time.
         self.settled_s = -math.inf
@@ -64,6 +66,7 @@ class Oracle:
 
     def run(self, verb, *words, site=None, **options):
         config = () if verb in ("list", "prune") else ("--config", (site or self.site).file)
+        words += self.scope if verb in ("create", "follow") else ()
         done = self.machine.run("backup", verb, PLACE, *words, *config, clock_error_s=self.clock_error_s, **options)
         self.counts[f"{verb}: exit {done.code}"] += 1
         return done
@@ -123,6 +126,8 @@ class Oracle:
     def recovered(self, what, done, lost_s, window_of, buckets=BUCKETS):
         """Check buckets that were lost at a time. `window_of` a key says what must be back; None allows anything."""
         self.settle()
+        nodes = self.site.nodes.values()
+        self.machine.until(lambda: any(node.core.topology.restores.is_active for node in nodes) and "buckets refuse")
         for key in self._keys_in(buckets):
             window = None if done and _lists(done, key) else window_of(key)
             states = self.model.possible(key, window[0], min(window[1], lost_s)) if window else [None]

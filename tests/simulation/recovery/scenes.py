@@ -36,6 +36,7 @@ class Story:
         datacenters, nodes = self.random.choice(SHAPES)
         self.shape = Shape(datacenters=datacenters, nodes=nodes, partitions=self.random.choice((1, 2)))
         self.is_archived, self.has_wrong_clocks = self.random.random() < 0.85, self.random.random() < 0.3
+        self.oracle.scope = ("--dc", "eu") if self.random.random() < 0.25 else ()
         self.archiver = None
         #: Times at which the real cluster was serving.
         self.moments = []
@@ -51,7 +52,7 @@ class Story:
     def play(self):
         random, oracle = self.random, self.oracle
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
-        kinds += [self.dropped_bucket, self.lost_datacenter, self.snapshots]
+        kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots]
         kinds = [self.backup, *random.sample(kinds, 4)]
         with oracle.watching_backups():
             oracle.site = self._started(REAL)
@@ -114,6 +115,10 @@ class Story:
     def bad_deploy(self):
         bucket, random = self.random.choice(BUCKETS), self.random
         source, window = self._source()
+        if random.random() < 0.3:  # the damage is still on its way during the undo
+            stream = random.choice([*self.site.nats.streams.values()])
+            stream.refuses = True
+            self.machine.scheduler.after(random.uniform(4, 10), stream.heal)
         for key in self.applications.keys:
             if key.bucket == bucket:
                 self.applications.write(key, deletes=random.random() < 0.6)
@@ -145,6 +150,20 @@ class Story:
             name, window = next(one for one in reversed(self.oracle.backups) if one.window[1] < lost_s)
             done = self.oracle.must("restore", "--bucket", "orders", "--name", name)
         self.oracle.recovered("restore of a dropped bucket", done, lost_s, lambda _: window, ["orders"])
+        self.oracle.must("create")
+
+    def moved_bucket(self):
+        """Move a bucket to the last data center and back, with a backup during each move."""
+        client, everywhere = self.applications.clients["eu"], self.site.plan.datacenters
+        self.applications.busy = [key for key in self.applications.keys if key.bucket == "orders"]
+        for holders in (everywhere[-1:], everywhere):
+            self.machine.wait(client.alter_bucket("orders", datacenters=[*holders]))
+            self.machine.sleep(self.random.uniform(0, 4))
+            self.moments.append(self.now_s)
+            self.oracle.run("create")
+            self.machine.until(lambda: self.machine.wait(client.describe_bucket("orders")).pending, every_s=2)
+            self.oracle.export("orders", *self._source())
+        self._work()
         self.oracle.must("create")
 
     def rehearsal(self):
@@ -192,7 +211,8 @@ class Story:
             site.nats._awaits_restore = awaits
             for node in site.nodes_in("eu"):
                 site.reinstall(node)
-            self._accept_losses()
+            if self.random.random() < 0.5:
+                self._accept_losses()
 
         self._rebuild(BUCKETS if is_alone else ["invoices"], [], start)
 
@@ -225,9 +245,10 @@ class Story:
         oracle, lost_s, backup = self.oracle, self.now_s, self.oracle.backups[-1]
         selected = () if buckets is BUCKETS else ("--bucket", *buckets)
         self._hold()
-        start(awaits := self.random.random() < 0.7)
-        if awaits and self.site.topology_of("eu").restores.is_active:
-            self._resume()
+        start(self.random.random() < 0.6)
+        self.applications.removes_members = False  # a remove has no effect on a member that is yet to be restored
+        self._resume()
+        self.machine.sleep(self.random.uniform(0, 4))
         if self.random.random() < 0.4:  # the schedule goes on
             oracle.run("create", "--wait", 1)
             self.machine.sleep(self.random.choice((0, 8)))
@@ -244,10 +265,14 @@ class Story:
             window_of = archived
         for source in sources:
             done = oracle.run("restore", *source, *selected, **self._interruption())
-            done = oracle.run("restore", *source, *selected) if done.code not in (0, 2) else done
+            if done.code not in (0, 2):
+                self._accept_losses()
+                listed, done = done.output["stderr"], oracle.run("restore", *source, *selected)
+                done.output["stderr"] += listed
             if not done.code:
                 what = " ".join(["restore", *source]).replace(backup.name, "NAME")
                 oracle.recovered(what, done, lost_s, window_of, buckets)
+                self.applications.removes_members = True
                 oracle.must("create")
                 return
         raise AssertionError("every restore is refused")
