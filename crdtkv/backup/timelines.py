@@ -48,6 +48,10 @@ class Timeline:
         was_watched = other.archived_ms >= other.newest().period_ms[0]
         return self.has_replaced(other) or (was_watched and other.last_ms < self.first_ms)
 
+    def lies_within(self, other: "Timeline") -> bool:
+        """Return whether another cluster, or the same one, ran whenever this one did."""
+        return other.first_ms <= self.first_ms and self.last_ms <= other.last_ms
+
     def rehearses(self, other: "Timeline") -> bool:
         """Return whether this cluster only took backups for a short while, and another one ran before and after."""
         ended_ms = self.backups[-1].period_ms[1]
@@ -87,5 +91,5 @@ def in_service(timelines: Sequence[Timeline], at_ms: float, own: Identity | None
     begun = [one for one in begun if own and one.identity.matches(own)] or begun
     real = [one for one in begun if not any(map(one.rehearses, timelines))] or begun
     gone_ms = min(at_ms, max(one.last_ms for one in real)) - GONE_AFTER_MS
-    ends_ms = [one.last_ms for one in real if any(other is not one and other.succeeds(one) for other in real)]
-    return [one for one in real if one.last_ms > max([gone_ms, *ends_ms])] or [real[-1]]
+    ended = [one for one in real if any(other.succeeds(one) for other in real)]
+    return [one for one in real if one.last_ms > gone_ms and not any(map(one.lies_within, ended))] or [real[-1]]

@@ -74,6 +74,12 @@ def test_without_an_archive_only_its_own_cluster_knows_a_rehearsal_from_a_rebuil
     assert latest(stored(of(spare, 51, ["orders"])), REBUILDING) == "at51"
 
 
+def test_a_second_rehearsal_replaces_only_the_first(stored):
+    repository = stored(of(REAL, 1), of(SPARE, 2, ["orders"]), of(cluster("mnop", "spare:1", "5"), 3, ["orders"]))
+    with pytest.raises(ConfigError, match=r"--name at1 [^;]*; --name at3"):
+        latest(repository)
+
+
 @pytest.mark.parametrize(("new", "ledger"), [(REBUILT, None), (SPARE, archived(2, identity=REAL))])
 def test_a_rebuilt_cluster_continues_in_the_same_destination(stored, new, ledger):
     assert latest(stored(of(REAL, 1), of(new, 3, ["orders"]), ledger=ledger), REBUILDING) == "at3"
