@@ -17,8 +17,8 @@ print(repr(cbor.decode_value(stored)))
 if has_gateway:
     from crdtkv.causality.dot import Dot
     from crdtkv.crdt.register import Register, Version
-    from crdtkv.resp.values import shown_value
-    assert shown_value(Register((Version(Dot("a", 1), 1, stored),))) == b"12"
+    values = import_module("crdtkv.resp.values" if sys.argv[2] in ("0.3.0", "0.4.0") else "crdtkv.resp.stored.values")
+    assert values.shown_value(Register((Version(Dot("a", 1), 1, stored),))) == b"12"
 """
 
 
