@@ -54,7 +54,7 @@ COUNTERS = {
     "learners_promoted": "Times this node became a member after it had learned",
     "collection_rounds": "Times all nodes were asked to agree to the collection of tombstones",
     "tombstones_collected": "Tombstones this node has collected",
-    "tombstones_cleared": "Tombstones with traces of removes or disables that this node deleted, to collect them later",
+    "tombstones_cleared": "Tombstones whose expiry, removes or disables this node cleared, to collect them later",
     "fences_raised": "Times this node raised the fence of all data centers, to collect tombstones",
     "geo_messages_refused": "Messages of other data centers that may be older than a collection; they are sent again",
     "watch_changes_sent": "Entries sent to watching clients, initial states included",

@@ -300,7 +300,7 @@ def assemble(  # noqa: PLR0915
     proposer = Proposer(kernel, replica, local, keys, acceptor, own_answers, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     stability = Stability(kernel, replica, hints, outbox, held, acceptor.open, fence, horizons, old_copy, bus)
-    collector_parts = CollectorParts(kernel, replica, keys, gate, horizons, stability)
+    collector_parts = CollectorParts(kernel, replica, keys, gate, horizons, stability, quorum_calls)
     collection = Collection(collector_parts, fence, old_copy, bus, config.collection)
     comparisons = Comparisons(cluster, comparison.bookmarks, geo_anti_entropy.bookmarks)
     compared_times = ComparedTimes(kernel, entries, comparisons, horizons)

@@ -2,11 +2,14 @@
 
 from typing import Any
 
+from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.replica.eras import Eras
+from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.tombstone_queue import TombstoneQueue
 from crdtkv.node.tombstone_gc import barriers
 from crdtkv.node.tombstone_gc.barriers import PASSED, Barrier, Barriers
@@ -125,6 +128,28 @@ def fence_of_a_lost_disk_begins_anew() -> Any:
     return replaced(CollectionFence, "lose", wrong)
 
 
+@needs("collects", "expiry", "good clocks")
+def collected_with_its_cutoff() -> Any:
+    """A key that has expired as a whole is dropped with its values, which a later life can prolong."""
+    clear = Replica.clear
+
+    def wrong(self: Replica, key: Any) -> Any:
+        return None if self.entries.get(key.storage_key).cutoffs else clear(self, key)
+
+    return together(replaced(ExpiryQueue, "is_removed", lambda self, entry: False), replaced(Replica, "clear", wrong))
+
+
+@needs("collects", "expiry", "good clocks", "no data loss")
+def grace_period_before_the_cutoff_is_removed() -> Any:
+    """The grace period counts from the expiry, so a snapshot that still has the cutoff is accepted afterward."""
+
+    def wrong(self: StoredEntries, storage_key: bytes, entry: Any, expires_at: int, before: Any) -> None:
+        wall_ms = self._step.now.wall_ms if expires_at else self._dead_since_ms(storage_key, entry)
+        self.tombstones.note(storage_key, entry.to_bytes(), wall_ms, wall_ms_of(expires_at), before.size > 0)
+
+    return replaced(StoredEntries, "_note", wrong)
+
+
 #: Bug: within how many seeds it must be found.
 BUGS_OF_COLLECTION: dict[Bug, int] = {
     tombstones_collected_by_time_only: 150,
@@ -139,6 +164,8 @@ BUGS_OF_COLLECTION: dict[Bug, int] = {
     barrier_that_passes_at_once: 300,
     only_replicas_vote: 300,
     rewritten_key_stays_queued: 10,
+    collected_with_its_cutoff: 30,
+    grace_period_before_the_cutoff_is_removed: 30,
 }
 #: The class of runs in which a bug is searched.
 CLASSES_OF_COLLECTION: dict[Bug, str] = {
@@ -153,4 +180,6 @@ CLASSES_OF_COLLECTION: dict[Bug, str] = {
     fence_of_a_lost_disk_begins_anew: "collection elsewhere",
     collection_that_ignores_a_hint: "hints",
     only_replicas_vote: "hints",
+    collected_with_its_cutoff: "mixed",
+    grace_period_before_the_cutoff_is_removed: "mixed",
 }

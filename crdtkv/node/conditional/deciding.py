@@ -273,6 +273,9 @@ class Decision:
         self.writers.append(queued)
         if not (request.keeps_ttl and request.expected):
             self._timed = (write.event.dot, ttl_ms) if ttl_ms else None
+        elif entry.expires_at and not replica.entries.expiring.is_removed(entry):
+            # Its writer has left no reminder. Whatever the clock says, at most its whole time to live is left.
+            self._timed = (write.event.dot, wall_ms_of(entry.expires_at) - wall_ms_of(entry.state.newest()))
         return rank
 
     def _after(self, request: ConditionalRequest, effect: Effect, shown: Entry) -> Entry:

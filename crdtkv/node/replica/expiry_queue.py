@@ -1,4 +1,4 @@
-"""`ExpiryQueue`: the larger entries that expire after a write of this node, in the order of their expiry.
+"""`ExpiryQueue`: the entries that a node has written and removes when they expire, in the order of their expiry.
 
 A row is only a reminder. It is not removed when its key is overwritten, and its reader checks the entry.
 """
@@ -17,7 +17,8 @@ from crdtkv.storage.store import Store
 
 #: The tombstone of a smaller entry, with its note and index rows, would not be much smaller.
 ENTRY_BYTES_MIN: Final = 256
-#: By type: the operation that removes an expired value, and wins against no concurrent write. Other types stay small.
+#: By type: the operation that removes an expired value, and wins against no concurrent write. Other types stay small,
+#: and take `CLEAR` if they have a cutoff.
 REMOVALS: Final = dict.fromkeys(("register", "set", "rwset", "gset", "board", "hll"), "delete") | {
     "lww": "expire",
     "map": CLEAR,
@@ -51,12 +52,16 @@ class ExpiryQueue:
         """Whether the cluster version has the rows."""
         return self._cluster.features.upkeep
 
+    def is_removed(self, entry: Entry) -> bool:
+        """Return whether an entry is removed when it has expired: it is large, or cannot be collected as it is."""
+        return bool(entry.cutoffs) or (entry.type_tag in REMOVALS and entry.size >= self.entry_bytes_min)
+
     def written(self, storage_key: bytes, entry: Entry, dot: Dot, ttl_ms: int) -> None:
         """Note the result of the write `dot` with a time to live, in the store's current batch."""
-        if not self.is_kept or entry.type_tag not in REMOVALS:
+        if not self.is_kept or not (entry.cutoffs or entry.type_tag in REMOVALS):
             return
         # A collection may still grow after a write that only sets the expiry of the whole key.
-        if entry.size >= self.entry_bytes_min or (entry.state.has_partial_deltas and dot not in entry.expiries):
+        if self.is_removed(entry) or (entry.state.has_partial_deltas and dot not in entry.expiries):
             expires_ms = wall_ms_of(entry.expires_at or 0)
             if expires_ms:
                 ends_ms = self.running.now_ms + max(ttl_ms, expires_ms - self._step.now.wall_ms)

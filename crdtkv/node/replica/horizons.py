@@ -74,6 +74,12 @@ class Horizons:
         self._store.put(rows.HORIZONS, cbor.encode([self.is_complete, flat_horizons(self.by_bucket)]))
 
 
+def horizons_in(store: Store) -> dict[str, int]:
+    """Return the horizons that a node has stored."""
+    stored = store.get(rows.HORIZONS)
+    return {} if stored is None else horizons_from(cbor.decode(stored)[1])
+
+
 def flat_horizons(horizons: Mapping[str, int]) -> list[object]:
     """Return horizons as messages carry them."""
     flat: list[object] = []

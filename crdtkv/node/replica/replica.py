@@ -24,6 +24,7 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.cutoffs import COVER
+from crdtkv.crdt.deltas import CLEAR
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.intents import WITH_INTENT, with_intent
 from crdtkv.crdt.map import Map
@@ -520,23 +521,25 @@ class Replica:
             self._store.put(rows.COLLECTED_UNTIL, timestamp.to_bytes(8, "big"))
             self.clock.pass_by(timestamp)
 
-    def clear(self, key: PlacedKey) -> bool:
-        """Delete a key whose tombstone keeps traces of operations that win; return whether it did.
+    def clear(self, key: PlacedKey) -> Entry | None:
+        """Remove the cutoffs of a tombstone, or else its traces of operations that win; return the result, if any.
 
         Without traces, or if they stay in any case (as those of a counter, which win against nothing), it does nothing.
 
         Raises:
             InsufficientStorage, Overloaded: as `mutate` does.
+            InvalidRequest: the clock was set back to before the expiry.
         """
         stored = self.entries.get(key.storage_key)
+        if stored is not None and stored.cutoffs:
+            return self.mutate(key, CLEAR, [], None, 0, 0).entry
         if stored is None or key.type_tag not in CLEARED or stored.at(self.expiry_now).state.is_blank:
-            return False
+            return None
         actor = self._write_actor.name_for(key.storage_key, stored.context)
         _, after = self.prepare(actor, stored, "delete", [], None, 0, 0)
         if not after.state.is_blank:
-            return False
-        self.mutate(key, "delete", [], None, 0, 0)
-        return True
+            return None
+        return self.mutate(key, "delete", [], None, 0, 0).entry
 
     def note_alive(self) -> None:
         """Store the current wall time: a copy of this disk then shows its age (`tombstone_gc.old_copy`)."""

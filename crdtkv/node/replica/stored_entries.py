@@ -190,10 +190,7 @@ class StoredEntries:
         if entry.own_expiries or entry.cutoffs:
             self.members.storing(storage_key, self.get(storage_key), entry, expires_at)
         if expires_at is not None:
-            wall_ms = self._step.now.wall_ms
-            if expires_at == 0 and before.is_noted:
-                wall_ms = self._dead_since_ms(storage_key, entry)
-            self.tombstones.note(storage_key, entry.to_bytes(), wall_ms, wall_ms_of(expires_at), before.size > 0)
+            self._note(storage_key, entry, expires_at, before)
         elif before.is_noted:
             self.tombstones.forget(storage_key)
         if entry.size < before.size and (expires_at == 0 or 2 * entry.size < before.size):
@@ -288,6 +285,16 @@ class StoredEntries:
         if before is None or change is None or not self.limits.is_large(before) or self.limits.is_large(change):
             return True
         return entry.size < before.size or has_traces(change)
+
+    def _note(self, storage_key: bytes, entry: Entry, expires_at: int, before: Held) -> None:
+        wall_ms = self._step.now.wall_ms
+        replaced = self.get(storage_key) if before.is_noted else None
+        if replaced is not None and replaced.cutoffs and not entry.cutoffs:
+            # The grace period begins now: a snapshot with the cutoffs must be older than the horizon.
+            self.tombstones.forget(storage_key)
+        elif expires_at == 0 and before.is_noted:
+            wall_ms = self._dead_since_ms(storage_key, entry)
+        self.tombstones.note(storage_key, entry.to_bytes(), wall_ms, wall_ms_of(expires_at), before.size > 0)
 
     def _dead_since_ms(self, storage_key: bytes, tombstone: Entry) -> int:
         """Return the time for the note of a tombstone: upkeep on a dead key must not begin another grace period."""

@@ -6,6 +6,10 @@ then in this one, and by the collector last. So if a node misses the request, th
 A tombstone may keep traces: the disables of a `dwflag`, the removes of an `rwset`. If it came back from a node that
 missed the drop, they would win against operations that were made without it. So the collector deletes such a key
 instead (`Replica.clear`), and the result waits for another barrier.
+
+Nor is an entry dropped with a cutoff: merged with a later life of its key, the later cutoff would count for both, and
+bring its values back. Its writer normally removes it (`upkeep.expired_values`); else the collector clears it. The grace
+period then begins again, because a disk snapshot of that age is still accepted.
 """
 
 from collections.abc import Callable
@@ -15,11 +19,12 @@ from typing import Any, Final, NamedTuple
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import CLEARED
-from crdtkv.errors import InsufficientStorage, Overloaded
-from crdtkv.ids import type_in
+from crdtkv.errors import InsufficientStorage, InvalidRequest, Overloaded
 from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.node.quorum_calls.replicating import AppliedEntry
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate
 from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.replica.replica import Replica
@@ -27,6 +32,7 @@ from crdtkv.node.replica.tombstone_queue import Lane
 from crdtkv.node.replica.tombstones import Noted
 from crdtkv.node.tombstone_gc.canvass import Canvass
 from crdtkv.node.tombstone_gc.stability import Stability
+from crdtkv.node.tombstone_gc.upkeep.batches import APPLY_TIMEOUT_S
 from crdtkv.ring.token import identity_in
 from crdtkv.wire.collection_messages import CONSENT, REFUSAL, TombstoneBatch, TombstoneVotes
 
@@ -43,6 +49,7 @@ class CollectorParts(NamedTuple):
     gate: DiskGate
     horizons: Horizons
     stability: Stability
+    quorum_calls: QuorumCalls
 
 
 class Voter(NamedTuple):
@@ -87,6 +94,8 @@ class Batch:
         ]
         #: By storage key: the tombstones that nobody has refused so far.
         self._left: dict[bytes, Noted] = {}
+        #: Those that may have to be cleared first.
+        self._to_clear: set[bytes] = set()
         self._newest = 0
 
     def start(self, storage_keys: list[bytes]) -> None:
@@ -106,15 +115,25 @@ class Batch:
             encoded = self._parts.replica.entries.encoded(storage_key)
             assert encoded is not None, "a note has an entry"
             size_bytes += len(encoded)
-            newest = Entry.from_bytes(encoded).state.newest()
+            entry = Entry.from_bytes(encoded)
+            if entry.cutoffs or entry.type_tag in CLEARED:
+                self._to_clear.add(storage_key)
+            newest = entry.state.newest()
             if newest <= now:
                 self._left[storage_key], self._newest = noted, max(self._newest, newest)
         self._vote_here(drops=False)
-        self._ask(self._others, False, self._drop_elsewhere)
+        self._ask(self._others, False, self._clear_all)
+
+    def _clear_all(self) -> None:
+        results = [self._clear(storage_key) for storage_key in [*self._left] if storage_key in self._to_clear]
+        cleared = [one for one in results if one is not None]
+        if not cleared:
+            self._drop_elsewhere()
+            return
+        homes, until_s = self._cluster.homes(cleared[0].key.shard), self._step.now.monotonic_s + APPLY_TIMEOUT_S
+        self._parts.quorum_calls.apply(cleared, homes, until_s, self._drop_elsewhere, lambda _: self._drop_elsewhere())
 
     def _drop_elsewhere(self) -> None:
-        for storage_key in [key for key in self._left if type_in(identity_in(key)) in CLEARED]:
-            self._clear(storage_key)
         self._ask([name for name in self._others if name in self._cluster.peer_of], True, self._drop_nearby)
 
     def _drop_nearby(self) -> None:
@@ -127,24 +146,26 @@ class Batch:
             self.has_progressed, self.dropped_after_s = True, self._step.now.monotonic_s - self._began_s
         self._ended(self)
 
-    def _clear(self, storage_key: bytes) -> None:
-        """Take a key out of the batch, unless its tombstone is unchanged and has no traces."""
+    def _clear(self, storage_key: bytes) -> AppliedEntry | None:
+        """Take a key out of the batch, unless its tombstone is unchanged and clear; return what has replaced it."""
         parts, noted = self._parts, self._left.pop(storage_key)
         if self._tombstones.get(storage_key) != noted or not self._cluster.counts:
-            return
+            return None
         try:
-            is_cleared = parts.replica.clear(parts.keys.from_peer(identity_in(storage_key)))
-        except (InsufficientStorage, Overloaded):
-            return
-        if not is_cleared:
+            key = parts.keys.from_peer(identity_in(storage_key))
+            entry = parts.replica.clear(key)
+        except (InsufficientStorage, InvalidRequest, Overloaded):
+            return None
+        if entry is None:
             self._left[storage_key] = noted
-            return
+            return None
         after = self._tombstones.get(storage_key)
         assert after is not None
-        due_ms = parts.horizons.due_before_ms(self.lane.bucket)  # the key has had its grace period
+        due_ms = parts.horizons.due_before_ms(self.lane.bucket)  # traces alone need no second grace period
         self._tombstones.rewrite(storage_key, after, after._replace(noted_ms=due_ms))
         self._step.stats.count("tombstones_cleared")
         self.has_progressed = True
+        return AppliedEntry(key, entry.to_bytes(), b"", entry.state.newest())
 
     def _vote_here(self, drops: bool) -> None:
         if self._left:

@@ -3,7 +3,8 @@
 - `safe-collection`: a node deletes an entry only if readers see nothing of it. When the first replica deletes it, every
   home replica of every data center has exactly these bytes durably, or nothing, or an entry that has seen all of it (a
   write that arrived between the last answer and the deletion), and no node holds a hint for the key, unless that refers
-  to such a newer entry. From then on the tombstone counts as *collected*.
+  to such a newer entry. From then on the tombstone counts as *collected*. It has no cutoff, which a later life of the
+  key could prolong, and the node has stored none since its horizon, after which a snapshot is accepted.
 - `no-resurrection`: no replica shows anything again that a collected tombstone had seen, unless every node has
   lost its disk: then nobody knows the fence, and a stream that has survived is applied from its beginning.
 - `handover`: a former replica deletes an entry only after all current home replicas have stored it durably. A data
@@ -63,6 +64,8 @@ class Collecting(Monitor):
         self._dropping: dict[str, set[bytes]] = {}
         #: By node: the rows that it deletes in this step because other nodes hold them.
         self._cleaned: dict[str, set[bytes]] = {}
+        #: By node and key: the agreed time at which it last replaced an entry with cutoffs.
+        self._had_cutoffs_ms: dict[tuple[str, Key], int] = {}
         self._forgetful: set[str] = set()
         #: The operations that nodes of a draining data center have made by themselves.
         self._late_upkeep: set[tuple[Key, Dot]] = set()
@@ -102,12 +105,17 @@ class Collecting(Monitor):
             dead_s = (parts.kernel.step.now.wall_ms - noted.ended_ms) / 1000
             if dead_s < options.gc_grace_s * min(1.0, self._world.plan.shape.gc_grace_s / SETTLE_MAX_S):
                 violated("safe-collection", f"{node.place.node} drops {key} after {dead_s} s, within its grace period")
+        had_cutoffs_ms = self._had_cutoffs_ms.pop((node.place.node, key), 0)
+        self._world.count("collected_after_cutoff", had_cutoffs_ms > 0)
+        if had_cutoffs_ms > parts.horizons.of(key.bucket) and self._world.plan.has_good_clocks and not self._loses_data:
+            violated("safe-collection", f"{node.place.node} drops {key}, which had a cutoff after the horizon")
         self._dropping.setdefault(node.place.node, set()).add(rows.data_row(storage_key))
 
     def cleaning(self, node: NodeView, storage_key: bytes) -> None:
         """Check that the home replicas hold an entry that a former one deletes."""
         key = Key.stored(node, rows.data_row(storage_key))
         self._cleaned.setdefault(node.place.node, set()).add(key.row)
+        self._had_cutoffs_ms.pop((node.place.node, key), None)
         value = node.disk.visible(key.row)
         if value is None or self._loses_data or key.is_dropped_at(node) or self.is_gone(key, parse(value)):
             return
@@ -185,6 +193,8 @@ class Collecting(Monitor):
             elif row[:1] == b"d" and value is not None:
                 key = Key.stored(node, row, batch)
                 self._note_arrival(node, key)
+                if node.core is not None and (before := node.disk.visible(row)) and parse(before).has_cutoffs:
+                    self._had_cutoffs_ms[node.place.node, key] = node.core.parts.kernel.step.now.wall_ms
                 if self._collected:
                     self._stored(node, key, parse(value))
 
@@ -197,6 +207,8 @@ class Collecting(Monitor):
         now = node.core.parts.replica.hybrid_now
         if stored.live(now):
             violated("safe-collection", f"{node.place.node} drops {key}, which is alive: {stored.live(now)}")
+        if stored.has_cutoffs:
+            violated("safe-collection", f"{node.place.node} drops {key} with a cutoff")
         for other in self._world.nodes.values():
             if not self._homes.must_purge(other, key.bucket) and (older := self._older_on(other, key, value)):
                 story = f"{node.place.node} drops {key} {stored.vector}, but {other.place.node} has {older} on disk"

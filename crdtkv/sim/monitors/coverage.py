@@ -38,6 +38,7 @@ REQUIRED: Mapping[str, str] = {
     "learners_promoted": "a learner had compared everything with every replica, and counted again",
     "tombstones_collected": "a replica collected a tombstone that all nodes had agreed to",
     "collected_in_shared_bucket": "a tombstone was collected in the bucket that users share",
+    "collected_after_cutoff": "a key that had expired as a whole was collected",
     "collected_after_own_grace": "a tombstone was collected in a bucket with a grace period of its own",
     "restores_beside_collection": "a page of a backup was restored in a run that collects tombstones",
     "restores_outdated": "a backup was not restored, because the horizon of its bucket had passed it",

@@ -30,6 +30,7 @@ _AROUND_A_CHANGE = 8
 #: The keys that leave tombstones begin with this name; by type, the write that they take.
 _BRIEF = "brief"
 _BRIEF_WRITES = {"register": "put", "lww": "put", "set": "add", "rwset": "add"}
+_LIVES_WRITES = {**_BRIEF_WRITES, "counter": "increment"}
 _SWITCHES = {
     "grow": "growing",
     "claim": "conditional",
@@ -74,6 +75,8 @@ def draw_uses(
     if "cancels" in on:
         uses = [replace(use, cancel_s=_patience_s(random)) if random.random() < 0.15 else use for use in uses]
     uses += draws.bursts_of_adds(uses)
+    if "collection" in on and "expiry" in on:
+        uses += [use for number in range(3) for use in draws.two_lives(number, last_s)]
     return tuple(sorted(uses, key=lambda use: use.at_s))
 
 
@@ -155,6 +158,16 @@ class _Draws:
         if random.random() < 0.3:
             self._at_s = random.uniform(self._at_s, last_s)
             yield replace(self._use(random.choice(self._users), kind, type_tag, key), argument="second")
+
+    def two_lives(self, number: int, last_s: float) -> Iterator[Call]:
+        """Yield the writes of a key that expires as a whole, and is used again around its collection."""
+        random = self._random
+        (type_tag, kind), key = random.choice([*_LIVES_WRITES.items()]), f"{_BRIEF} life {number}"
+        for life, (at_s, ttl_ms) in enumerate([(0.3, 400), (random.uniform(0.5, 1) * last_s - 0.2, LONG_MS)], 1):
+            self._at_s, user = at_s, random.choice(self._users)
+            yield replace(self._use(user, kind, type_tag, key), argument=life if kind == "increment" else str(life))
+            self._at_s += 0.15
+            yield replace(self._use(user, "set_expiry", type_tag, key), ttl_ms=ttl_ms)
 
     def touch_after(self, use: Call) -> Call:
         """Return a touch without a time to live, by any user, that races with a use or follows it."""

@@ -34,6 +34,7 @@ class Stored(NamedTuple):
     type_tag: str = ""
     state: Any = ()
     expiries: tuple[tuple[Dot, int], ...] = ()
+    has_cutoffs: bool = False
 
     @property
     def newest(self) -> int:
@@ -69,6 +70,7 @@ def parse(entry: bytes) -> Stored:
         type_tag,
         state,
         expiries + _ended_by(cutoffs, type_tag, state),
+        bool(cutoffs),
     )
 
 

@@ -225,3 +225,14 @@ def test_a_reader_sees_a_concurrent_expiry_on_a_kept_value_before_it_is_covered(
     assert both.needs_cover(10)
     assert both.at(10).expires_at == after(both, "b", COVER, []).at(10).expires_at == 100
     assert both.at(100).expires_at is None, "no replica has covered it in time"
+
+
+@pytest.mark.long
+def test_a_small_value_whose_ttl_was_kept_loses_its_cutoff_soon_after_it_expires():
+    world = BucketWorld(buckets={BUCKET: {}})
+    for core in world.cores.values():
+        core.parts.replica.entries.expiring.margin_ms = 200
+    write(world, "eu-1", "put", 2)
+    assert world.request("eu-1", swap_of(world, read(world, "eu-1"), True, KEY)).revision
+    world.settle(25)
+    assert (world.counted("expired_values_dropped"), world.counted("tombstones_cleared")) == (1, 0)

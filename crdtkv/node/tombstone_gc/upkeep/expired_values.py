@@ -1,7 +1,7 @@
 """`ExpiredValues`: replaces expired entries by tombstones, so that they do not keep their space for a grace period.
 
-A node that wrote to the key removes the value by an operation that supersedes nothing but what has
-expired.
+A node that wrote to the key removes the value by an operation that supersedes nothing but what has expired. It
+does so for an entry of any size that has a cutoff, whose grace period begins only then (`tombstone_gc.batch`).
 
 Readers only hide a value that their wall clock calls expired; a removal is final. So it needs two proofs:
 
@@ -16,6 +16,7 @@ fields.
 from typing import Final
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.deltas import CLEAR
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.traces import TRACED, expiring_actors
 from crdtkv.node.kernel.kernel import Kernel
@@ -43,10 +44,11 @@ class ExpiredValues(Rule):
 
     def look(self, storage_key: bytes, entry: Entry, items: list[Item]) -> None:
         """Remove the value if it has certainly expired, and the reminders of other values."""
-        expires_ms = wall_ms_of(entry.expires_at or 0) if entry.size >= self._expiring.entry_bytes_min else 0
+        expires_ms = wall_ms_of(entry.expires_at or 0) if self._expiring.is_removed(entry) else 0
+        has_only_cutoffs = entry.expires_at == 0 and bool(entry.cutoffs)  # its values were voided
         for item in items:
             reminder = reminder_in(item)
-            if reminder.expires_ms != expires_ms:
+            if reminder.expires_ms != expires_ms and not has_only_cutoffs:
                 self.queue.remove(item)
             elif not self.is_ready(item):
                 continue
@@ -57,8 +59,8 @@ class ExpiredValues(Rule):
             else:
                 self.queue.remove(item)
                 self._step.stats.count("expired_values_dropped")
-                self._upkeep.make(storage_key, REMOVALS[entry.type_tag])
-                expires_ms = 0
+                self._upkeep.make(storage_key, CLEAR if has_only_cutoffs else REMOVALS.get(entry.type_tag, CLEAR))
+                expires_ms, has_only_cutoffs = 0, False
 
     def _awaits_voids(self, entry: Entry) -> bool:
         """Return whether another node has an increment or field whose time may not have passed."""
