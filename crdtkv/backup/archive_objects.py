@@ -78,7 +78,7 @@ class Archive:
         until_ms: int,
         progress: Callable[[int, int], None],
         skip: Skip | None = None,
-    ) -> Iterator[bytes]:
+    ) -> Iterator[Change]:
         """Yield the messages of a period; `progress` gets the bytes that were read, and those to read.
 
         With `skip`, a missing or damaged segment is left out, and the reason is passed to it.
@@ -100,7 +100,9 @@ class Archive:
                 keys = (self._segment(series, number) for number in range(series.segments))
                 while some := [*islice(keys, OBJECTS_AT_ONCE)]:
                     for changes in threads.map(read, some):
-                        yield from (payload for at_ms, payload in changes if from_ms <= at_ms <= until_ms)
+                        yield from (
+                            Change(at_ms, payload) for at_ms, payload in changes if from_ms <= at_ms <= until_ms
+                        )
                         done += series.size // series.segments
                         progress(done, total)
 

@@ -9,7 +9,7 @@ import contextlib
 import json
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from functools import reduce
+from functools import cache, reduce
 from itertools import chain, islice
 from operator import itemgetter
 from pathlib import Path
@@ -18,20 +18,24 @@ from typing import Any, NamedTuple
 from crdtkv.admin.node_status import NodeStatus
 from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes, unrestored
+from crdtkv.backup.key_lives import Life, joined
 from crdtkv.backup.repository import LATEST
 from crdtkv.config.buckets import in_force_over
 from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import ConfigError, StorageError
+from crdtkv.features import features_of
 from crdtkv.ids import DEFAULT_BUCKET, identity_prefix, parse_identity
 from crdtkv.node.handoff.hints import entry_in
 from crdtkv.node.replica.bucket_layout import emptied_in, placements_in
+from crdtkv.node.replica.horizons import horizons_in
 from crdtkv.ring.catalog import Catalog, joined_catalogs
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
+from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.server.backups import ABOUT, STORE, made_at_s_in
 from crdtkv.server.open_files import files_for_each
 from crdtkv.storage import directory_lock, rows
@@ -115,6 +119,12 @@ class NodeBackup:
         """The last bucket catalog that the node knew."""
         topology = self._topology
         return () if topology is None else topology.buckets
+
+    def horizon_ms(self, bucket: str) -> int:
+        """Return the time before which a key of a bucket must have ended if it was collected."""
+        if features_of(self.cluster_version).barriers:
+            return horizons_in(self._store).get(bucket, 0)
+        return int(1000 * (self.made_at_s - SETTLE_MAX_S))
 
     def read(self, start: bytes, generations: Mapping[str, int]) -> list[Iterator[list[Row]]]:
         """Return the rows of the stored entries, and those of the hints: each in order, in pages that are not empty.
@@ -248,6 +258,7 @@ class Backup(NamedTuple):
         """
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
         plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
+        horizon_ms = cache(lambda bucket: max(node.horizon_ms(bucket) for node in self.nodes))
         kind, type_tag = b"", ""  # bucket and type of the last key
         for storage_key, versions in _by_key(self.sources(start)):
             identity = identity_in(storage_key)
@@ -258,8 +269,10 @@ class Backup(NamedTuple):
                 kind, type_tag = identity_prefix(key.bucket, key.type_tag), key.type_tag
             if not identity.startswith(prefix, len(kind)):
                 continue
-            is_plain = len(versions) == 1 and plain.timestamp(versions[0], type_tag)
-            entry = Entry.lasting(versions[0], type_tag) if is_plain else _joined(versions)
+            if len(versions) == 1 and plain.timestamp(versions[0], type_tag):
+                entry = Entry.lasting(versions[0], type_tag)
+            else:
+                entry = joined([one for row in sorted(versions) for one in self.lives_in(row, horizon_ms(key.bucket))])
             if with_tombstones or entry.expires_at != 0:
                 yield identity, entry
 
@@ -267,6 +280,10 @@ class Backup(NamedTuple):
         """Return all that `read` merges from a storage key on, as `NodeBackup.read` does."""
         generations = self.generations
         return [pages for node in self.nodes for pages in node.read(start, generations)]
+
+    def lives_in(self, value: bytes, horizon_ms: int) -> list[Life]:
+        """Parse a row of the `sources`, given the horizon of the copies."""
+        return [Life(Entry.from_bytes(value), horizon_ms)]
 
     def select(self, buckets: Collection[str], prefix: bytes, may_be_incomplete: bool) -> Iterator[tuple[bytes, Entry]]:
         """Check a selection, then return its entries as `read` does.
@@ -397,7 +414,3 @@ def _by_key(sources: list[Iterator[list[Row]]]) -> Iterator[tuple[bytes, list[by
         for row in sorted(found):
             yield rows.storage_key_in(row), found[row]
         waiting = [(rest, source) for page, source in waiting if (rest := page or next(source, []))]
-
-
-def _joined(encoded: list[bytes]) -> Entry:
-    return reduce(Entry.merge, map(Entry.from_bytes, sorted(encoded)))

@@ -10,6 +10,10 @@ A node never continues an actor in a key that it has forgotten. So such a write 
 lacks, which tells it without a clock. The first write of a node to a key that was truly concurrent looks the same.
 The exception is the actor of a data center's conditional writes, which is continued at a higher rank.
 
+Parts do not merge across two lives of a key (`key_lives`). Once the horizon has passed a backup, a key that has seen
+nothing of it may have expired, been collected and begun again, whether or not it had an expiry in the backup. And in
+any cluster, the cutoff of one side must not bring back what has expired on the other.
+
 Two copies of a sole node's directory may give different writes the same dot of a shared actor (`write_actor`). A merge
 would drop either or both, so entries that have such an actor in common are never merged. Their conditional writes
 share an actor too, and are merged only on request.
@@ -19,21 +23,25 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from crdtkv.backup.key_lives import is_conditional
 from crdtkv.backup.refusing import level_for
 from crdtkv.causality.context import CausalContext
+from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
+from crdtkv.client.for_each import for_each
 from crdtkv.client.internal import executor_of
 from crdtkv.client.scanning import PAGE_ROWS
+from crdtkv.crdt.cutoffs import covered_by
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
-from crdtkv.ids import Actor, is_shared, node_of
-from crdtkv.node.conditional.acceptor import actor_of
+from crdtkv.ids import is_shared
 from crdtkv.ring.token import TOKEN_BYTES, bucket_in, partition_in, storage_key_of
 from crdtkv.transfer import cluster_time
 
 #: In these types, equal entries may hide a loss: the same increment in each of two copies should count twice.
 _ADDING = ("counter", "board", "map")
+_INSPECTED_AT_ONCE = 64
 
 
 class BucketsSince(NamedTuple):
@@ -49,6 +57,8 @@ class BucketsSince(NamedTuple):
     may_have_forked: bool = True
     #: Whether the backup has only one node.
     is_sole: bool = False
+    #: Those that have had the keys of the backup, and whose horizon has passed it.
+    outdated: frozenset[str] = frozenset()
 
 
 def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool = True) -> bool:
@@ -58,15 +68,22 @@ def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool =
     """
     if not _is_written_whole(present, saved, has_intents):
         return False
-    is_decided = all(_is_conditional(actor) for actor in writers_in(saved.context))
+    is_decided = all(is_conditional(actor) for actor in writers_in(saved.context))
     if is_anew and is_decided and not saved.context.descends(present.context):
         return True
     return has_begun_again(present.context, saved.context)
 
 
-def _is_conditional(actor: Actor) -> bool:
-    """Return whether an actor is that of a data center's conditional writes."""
-    return actor == actor_of(node_of(actor))
+def may_be_later_life(present: Entry, saved: Entry) -> bool:
+    """Return whether a key with parts may have been collected since its backup, if the horizon allows that."""
+    return present.type_tag not in SINGLE_VALUES and are_unrelated(present.context, saved.context)
+
+
+def revives(entry: Entry, other: Entry, now: HybridTimestamp) -> bool:
+    """Return whether the cutoff of an entry would bring back expired values of another that it was not set for."""
+    if not entry.cutoffs or entry.is_past_cutoff(now) or not other.is_past_cutoff(now):
+        return False
+    return are_unrelated(covered_by(entry.cutoffs), covered_by(other.cutoffs))
 
 
 def _is_written_whole(present: Entry, saved: Entry, has_intents: bool) -> bool:
@@ -85,7 +102,7 @@ def may_share_dots(present: CausalContext, saved: CausalContext) -> bool:
 
 def differ_in_rank(present: CausalContext, saved: CausalContext) -> bool:
     """Return whether a conditional write on one side covers one on the other, which it may not have seen."""
-    deciders = [actor for actor in writers_in(saved) if _is_conditional(actor)]
+    deciders = [actor for actor in writers_in(saved) if is_conditional(actor)]
     return any(0 < present.highest(actor) != saved.highest(actor) for actor in deciders)
 
 
@@ -103,7 +120,7 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
     """Return whether a key lacks writes of its backup, and has a new actor or a later conditional write."""
     known = set(saved.actors())
     return not present.descends(saved) and any(
-        actor not in known or (_is_conditional(actor) and present.highest(actor) > saved.highest(actor))
+        actor not in known or (is_conditional(actor) and present.highest(actor) > saved.highest(actor))
         for actor in writers_in(present)
     )
 
@@ -118,7 +135,8 @@ async def set_aside_in(
     executor, keys = executor_of(client), sorted(map(storage_key_of, saved))
     partition = partition_in(keys[0], client.topology.partitions)
     prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in saved})
-    is_anew = bucket_in(keys[0]).decode() in since.anew
+    bucket = bucket_in(keys[0]).decode()
+    with_cutoffs: dict[bytes, Entry] = {}
     pages: list[Page] = []
     kept: set[bytes] = set()
     doubted, after = set(), b""
@@ -139,11 +157,30 @@ async def set_aside_in(
             if since.may_have_forked and may_share_dots(present.context, entry.context):
                 (doubted if present == cluster_time.visible(entry) else kept).add(identity)
             elif not merges_all and (
-                is_replaced(present, entry, is_anew, since.has_intents)
+                is_replaced(present, entry, bucket in since.anew, since.has_intents)
+                or (bucket in since.outdated and may_be_later_life(present, entry))
                 or (since.is_sole and differ_in_rank(present.context, entry.context))
             ):
                 kept.add(identity)
+            elif not merges_all and entry.cutoffs and not present.context.descends(entry.context):
+                with_cutoffs[identity] = entry
         if page.end is None:
             break
         after, keys = page.end, keys[bisect_right(keys, page.end) :]
-    return kept, doubted
+    return kept | await _reviving_in(client, with_cutoffs), doubted
+
+
+async def _reviving_in(client: Client, saved: Mapping[bytes, Entry]) -> set[bytes]:
+    """Return the keys whose merge may bring back expired values. A scan shows neither those nor the cutoffs."""
+    found: set[bytes] = set()
+
+    async def inspect(identity: bytes) -> None:
+        stored = {held.encoded for held in (await client.inspect(identity)).values() if held and held.encoded}
+        entry, now = saved[identity], from_wall_ms(int(1000 * cluster_time.now_s()))
+        if not stored or any(
+            revives(entry, one, now) or revives(one, entry, now) for one in map(Entry.from_bytes, stored)
+        ):
+            found.add(identity)
+
+    await for_each(saved, inspect, min(_INSPECTED_AT_ONCE, len(saved)))
+    return found

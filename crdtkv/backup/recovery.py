@@ -40,7 +40,7 @@ class Recoverable(NamedTuple):
         states = self.buckets_at(self.ledger.last_ms).items()
         wanted = {name.encode(): one.generation for name, one in states if name in selected or not selected}
         changes = self.archive.changes(self.ledger, at_ms + 1, self.ledger.last_ms, lambda *_: None)
-        return any(any(entries_in(payload, wanted)) for payload in changes)
+        return any(any(entries_in(payload, wanted)) for _, payload in changes)
 
     def obstacle_after(self, at_ms: int) -> str:
         """Return why a span ends at a time."""

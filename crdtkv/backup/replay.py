@@ -1,7 +1,8 @@
 """`Replayed`: a backup with the changes up to a time, which reads like a backup of that time.
 
 The changes are first merged by key in a temporary store, so memory does not grow with them. That store is then read
-like the copy of one more node.
+like the copy of one more node. A row keeps the lives of its key apart (`key_lives`), because a later change or the
+backup may yet show that two are one.
 """
 
 import contextlib
@@ -13,18 +14,23 @@ from crdtkv.archive.ledger import BucketState
 from crdtkv.archive.messages import entries_in
 from crdtkv.backup.backup_files import Backup
 from crdtkv.backup.bucket_plan import SavedBucket
+from crdtkv.backup.key_lives import Life, with_version
 from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.repository import Skip
 from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.errors import ConfigError
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import storage_key_of
+from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.storage import rows
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import Row, Store
 
 _PAGE_ROWS = 1000
+#: Begins a row of the changes, and no entry. Pairs of an entry and its horizon follow.
+_LIVES = b"\0"
 
 
 class Replayed(Backup):
@@ -84,6 +90,10 @@ class Replayed(Backup):
         """See `Backup.sources`."""
         return [*super().sources(start), self._changed(rows.data_row(start))]
 
+    def lives_in(self, value: bytes, horizon_ms: int) -> list[Life]:
+        """See `Backup.lives_in`."""
+        return _lives_in(value) if value.startswith(_LIVES) else super().lives_in(value, horizon_ms)
+
     def _changed(self, start: bytes) -> Iterator[list[Row]]:
         while found := self.changes.scan(start, rows.DATA_RANGE[1], _PAGE_ROWS):
             start = found[-1][0] + b"\0"
@@ -108,13 +118,21 @@ def replayed(
         data.at_ms, data.changes, data.states = at_ms, store, source.buckets_at(at_ms)
         generations = data.generations
         wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
-        for payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
+        for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
+            horizon_ms = sent_ms - int(1000 * SETTLE_MAX_S)  # no grace period is shorter
             for identity, encoded in entries_in(payload, wanted):
                 row = rows.data_row(storage_key_of(identity))
-                before = store.get(row)
-                if before is None:
-                    store.put(row, encoded)
-                elif before != encoded:
-                    store.put(row, Entry.from_bytes(before).merge(Entry.from_bytes(encoded)).to_bytes())
+                store.put(row, _with_change(store.get(row), encoded, horizon_ms))
             store.commit()
         yield data
+
+
+def _with_change(before: bytes | None, encoded: bytes, horizon_ms: int) -> bytes:
+    if before is None:
+        return _LIVES + cbor.encode([[encoded, horizon_ms]])
+    lives = with_version(_lives_in(before), Life(Entry.from_bytes(encoded), horizon_ms))
+    return _LIVES + cbor.encode([[life.entry.to_bytes(), life.horizon_ms] for life in lives])
+
+
+def _lives_in(value: bytes) -> list[Life]:
+    return [Life(Entry.from_bytes(encoded), at_ms) for encoded, at_ms in cbor.decode_own(value.removeprefix(_LIVES))]

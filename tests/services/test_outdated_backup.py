@@ -7,9 +7,11 @@ import pytest
 import crdtkv
 from crdtkv.config.loader import parse
 from crdtkv.encoding import cbor
+from crdtkv.ids import identity_of
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
 from crdtkv.node.replica.horizons import flat_horizons
+from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.rocks import RocksStore
 from tests.integration import program
@@ -25,15 +27,24 @@ datacenters:
 """
 
 
-async def advance_horizons(cluster):
+async def advance_horizons(cluster, *collected):
     """Leave on the disk what a collection would, which takes too long in real time."""
     await cluster.nodes["eu-1"].stop()
     store = RocksStore(cluster.directory / "eu-1" / "db")
     horizons = dict.fromkeys(cluster.config.all_buckets, int(time.time() * 1000))
     store.put(rows.HORIZONS, cbor.encode([True, flat_horizons(horizons)]))
+    for identity in collected:
+        store.delete(rows.data_row(storage_key_of(identity)))
+        store.put(rows.POWER_LOSS, rows.IS_NEW)  # renews the actor
     store.commit()
     store.close()
     await cluster.start_node("eu-1")
+
+
+async def with_guest(cluster):
+    async with crdtkv.connect(cluster.config) as kv:
+        await kv.set("roles").add("guest")
+        return await kv.set("roles").members()
 
 
 async def test_it_is_reported_by_bucket_and_needs_consent_only_where_no_release_allowed_it(tmp_path):
@@ -52,15 +63,20 @@ async def test_it_is_reported_by_bucket_and_needs_consent_only_where_no_release_
         async with crdtkv.connect(old.config) as kv:
             for name, ttl in (("default", None), ("sessions", None), ("expired", 0.001)):
                 await kv.bucket(name).put("key", 1, ttl=ttl)
+            await kv.set("roles").add("admin")
         assert (await program.run("backup", "create", "--to", place, cwd=old.directory)).code == 0
         assert outdated(await restore(old)) == []
-        await advance_horizons(old)
+        await advance_horizons(old, identity_of("default", "set", "roles"))
+        await with_guest(old)
         refused = await restore(old)
         assert refused.code == 2
         assert "in bucket sessions: select the other buckets with --bucket, or pass --allow-outdated" in refused.err
         assert outdated(await restore(old, "--bucket", "default")) == ["default"]
         assert outdated(await restore(old, "--allow-outdated")) == ["default", "sessions"]
+        assert await with_guest(old) == {"guest"}, "the key may have expired and begun again"
     async with LocalCluster(on_free_ports(parse(CONFIG)), tmp_path / "new") as new:
         await advance_horizons(new)
         assert outdated(await restore(new, "--dry-run")) == ["default", "sessions"]
-        assert (await restore(new)).json["written"] == 2
+        await with_guest(new)
+        assert (await restore(new)).json["written"] == 3
+        assert await with_guest(new) == {"admin", "guest"}, "this cluster cannot have collected what it never had"

@@ -1,8 +1,10 @@
 """The archive of an earlier release is recovered, and continues after an upgrade."""
 
 import json
+import shutil
 import time
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
@@ -64,3 +66,16 @@ async def test_an_archive_is_restored_and_continues_from_the_same_backup(cluster
     _, upgraded = await archived(cluster, CURRENT, place, "upgraded")
     for at, records in ((late, at_late), ("latest", upgraded)):
         assert records_in(await cluster.cli(CURRENT, "backup", "export", place, "--at", at)) == records
+
+
+async def test_keys_that_0_5_0_has_collected_with_their_values_are_recovered_without_them(tmp_path):
+    """That release wrote `two_lives`, which must never be regenerated.
+
+    Keys of every type that can expire got the value 100 and ten minutes to live, before or after the backup. They were
+    collected, and then got the value 1 and fifty years. `served.jsonl` is an export of the cluster at the end.
+    """
+    shutil.copytree(Path(__file__).with_name("two_lives"), tmp_path, dirs_exist_ok=True)
+    served = records_in((tmp_path / "served.jsonl").read_text())
+    export = ("-m", "crdtkv.cli", "backup", "export", "backups", "--bucket", "sessions", "--at", "latest")
+    assert len(served) == 39
+    assert records_in(await CURRENT.run(*export, cwd=tmp_path)) == served

@@ -8,6 +8,7 @@ from crdtkv.admin.findings import Statuses, answering
 from crdtkv.admin.node_status import parsed
 from crdtkv.backup.bucket_plan import BucketPlan, plan_buckets
 from crdtkv.backup.later_writes import BucketsSince
+from crdtkv.backup.outdated import outdated_in
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restoring import check_version
 from crdtkv.cli.output import complain
@@ -80,7 +81,8 @@ async def restore_buckets(
     has_intents = all(features_of(node.cluster_version).intents for node in backup.nodes)
     may_have_forked = len(_same_disks(backup, clients)) < 2
     anew = frozenset(dropped if is_same else saved)
-    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole=len(backup.nodes) == 1)
+    outdated = frozenset(outdated_in(await statuses_of(clients), saved.keys() - (anew - ended), backup.made_at_s))
+    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, len(backup.nodes) == 1, outdated)
 
 
 async def serve_again(

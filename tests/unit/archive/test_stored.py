@@ -47,7 +47,7 @@ def archive(tmp_path):
 def replay(directory, hours, warn=None):
     source, at_ms = choose(recoverable_at(Directory(directory), BACKUPS), hours and ms(hours), [], warn)
     return source.base.name, b"".join(
-        source.archive.changes(source.ledger, source.from_ms, at_ms, lambda *_: None, warn)
+        one.payload for one in source.archive.changes(source.ledger, source.from_ms, at_ms, lambda *_: None, warn)
     )
 
 

@@ -1,5 +1,7 @@
 """A restore into two data centers that have not yet exchanged their latest writes."""
 
+import time
+
 import pytest
 
 import crdtkv
@@ -10,6 +12,7 @@ from crdtkv.ids import identity_of
 from crdtkv.ring.shards import Placement
 from crdtkv.testing import Cluster
 from crdtkv.transfer.tally import Tally
+from tests.unit.backup.test_key_lives import EU, RENEWED, US, after, every_kind, life
 
 
 async def backup_of(*keys):
@@ -114,3 +117,44 @@ async def set_aside_by_restore(kv, saved):
     restore = Restore({"local": kv}, {"default": Placement()}, Tally(), 1024)
     await restore.run(saved)
     return restore.set_aside
+
+
+def in_life(kind, actor, ends_in_s, number):
+    """Return a key that was written an hour ago, before and after it got its expiry."""
+    now_ms = int(1000 * time.time())
+    return life(kind, actor, now_ms - 3_600_000, now_ms + 1000 * ends_in_s, number)
+
+
+async def restored_over(present, saved, **since):
+    """Return whether a restore has changed a key, and whether it has listed it."""
+    identity = identity_of("default", saved.type_tag, "k")
+    async with crdtkv.embedded() as kv:
+        await kv.restore(identity, present.to_bytes())
+        restore = Restore({"local": kv}, {"default": Placement()}, Tally(), 1024, since=BucketsSince(**since))
+        before = await kv.inspect(identity)
+        await restore.run([(identity, saved)])
+        return await kv.inspect(identity) != before, bool(restore.set_aside)
+
+
+@every_kind
+async def test_a_backup_from_before_the_horizon_is_not_merged_into_a_later_life(kind):
+    present = in_life(kind, RENEWED, 600, 1)[1]
+    for saved in in_life(kind, EU, 900, 100):
+        assert await restored_over(present, saved, outdated=frozenset(["default"])) == (False, True)
+
+
+@every_kind
+async def test_the_expiry_of_one_side_brings_back_nothing_that_has_expired_on_the_other(kind):
+    expired, (lasting, live) = in_life(kind, EU, -60, 100)[1], in_life(kind, US, 600, 1)
+    assert await restored_over(expired, live) == (False, True)
+    assert await restored_over(live, expired) == (False, False)
+    other = in_life(kind, RENEWED, 600, 2)[1]
+    assert await restored_over(other, expired.merge(lasting)) == (False, True)
+
+
+async def test_a_restore_merges_live_keys_and_a_renewal_that_the_cluster_has_lost():
+    one, other = in_life("set", EU, 600, 1)[1], in_life("set", US, 900, 2)[1]
+    assert await restored_over(one, other) == (True, False)
+    written, expired = in_life("set", EU, -60, 1)
+    renewed = after(written, US, 1, "set_expiry")
+    assert await restored_over(expired, renewed, outdated=frozenset(["default"])) == (True, False)
