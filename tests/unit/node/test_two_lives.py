@@ -8,7 +8,7 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import scan_all
 from tests.two_lives import WRITES, type_of
-from tests.unit.node.several_nodes import GRACE_S, Cluster
+from tests.unit.node.several_nodes import GRACE_S, Cluster, config
 
 
 def key_of(kind):
@@ -37,12 +37,12 @@ def with_short_margin(cluster):
 @pytest.mark.long
 @pytest.mark.parametrize("has_writer", [True, False])
 def test_no_copy_that_the_horizon_admits_brings_back_the_first_life(has_writer):
-    cluster, copies = with_short_margin(Cluster()), []
+    cluster, copies = with_short_margin(Cluster(config(buckets={"default": {"gc_grace_s": 3600}}))), []
     parts = cluster.cores["eu-1"].parts
     use(cluster, 100, 1000)
     if not has_writer:
         lose_reminders(cluster)
-    until_s = cluster.now_s + 8 * GRACE_S
+    until_s = cluster.now_s + 14 * GRACE_S  # the bucket has four times that grace period
     while held := {(key, cluster.stored(name, key)) for key in map(key_of, WRITES) for name in cluster.holders(key)}:
         assert cluster.now_s < until_s
         copies.append((parts.kernel.step.now.wall_ms, held))
