@@ -118,14 +118,15 @@ class History:
             self._take_blind_write(self.replicas[to], timestamp if seen is None else 0)
 
     def free_space(self, at: int) -> None:
-        """Let a replica clear a map that has expired, or else void or prune all it can, however early."""
+        """Let a replica clear a key that has expired, or else void or prune all it can, however early."""
         replica = self.replicas[at]
         entry, dot = replica.entry, replica.next_dot()
         now = replica.clock.tick(self.now_ms + replica.skew_ms, above=entry.state.newest())
         traces = spent_slots(entry, dot.actor) + [one for dots in lasting_removals(entry) for one in dots]
-        clears = self.type_tag == "map" and 0 < (entry.expires_at or 0) <= now
+        end = entry.expires_at
+        clears = end is not None and end <= now and (entry.cutoffs or (end and self.type_tag == "map"))
         expired = [one for one in sorted(entry.expired(now)) if one.actor == dot.actor or entry.is_past_cutoff(now)]
-        if clears or traces or expired:
+        if clears or (self.type_tag in VOIDED and (traces or expired)):
             name, traces = (PRUNE, traces) if traces else (VOID, expired)
             name, seen = (CLEAR, None) if clears else (name, CausalContext(cloud=traces))
             delta, held = entry.delta(name, [], Event(dot, now), seen), _dots(entry.context)
@@ -231,7 +232,7 @@ def _lived(type_tag: str, program: bytes, is_timed: bool, everything_expires: bo
             history.operate(at % REPLICAS, (name, ()), None, other // 4 % REPLICAS, choice % 8 or None)
         else:
             _live(history, choice % 16 if expires else None, act, at, other, choice)
-        if type_tag in VOIDED and at // REPLICAS % 3 == 1:
+        if at // REPLICAS % 3 == 1:
             history.free_space(at % REPLICAS)
     return history
 

@@ -165,7 +165,8 @@ class Specification:
 
     def everything(self, operations: Mapping[Dot, Operation]) -> Everything:
         """Return the operations on a key of this type."""
-        on_value = {dot: one for dot, one in operations.items() if one.name not in (SET_EXPIRY, COVER, PRUNE, VOID)}
+        on_entry = (SET_EXPIRY, COVER, PRUNE, VOID, CLEAR)
+        on_value = {dot: one for dot, one in operations.items() if one.name not in on_entry}
         upkeep = [one for one in operations.values() if one.name in (PRUNE, VOID, CLEAR)]
 
         def shows(dots: Dots, now: int) -> bool:
