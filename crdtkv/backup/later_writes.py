@@ -32,7 +32,7 @@ from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.for_each import for_each
 from crdtkv.client.internal import executor_of
 from crdtkv.client.scanning import PAGE_ROWS
-from crdtkv.crdt.cutoffs import covered_by
+from crdtkv.crdt.cutoffs import FOREVER, covered_by, cutoff_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
 from crdtkv.ids import is_shared
@@ -84,6 +84,13 @@ def revives(entry: Entry, other: Entry, now: HybridTimestamp) -> bool:
     if not entry.cutoffs or entry.is_past_cutoff(now) or not other.is_past_cutoff(now):
         return False
     return are_unrelated(covered_by(entry.cutoffs), covered_by(other.cutoffs))
+
+
+def prolongs(saved: Entry, present: Entry) -> bool:
+    """Return whether the cutoff of a backup would win against an earlier one that was set without seeing it."""
+    cutoff = cutoff_of(present.cutoffs)
+    is_later = cutoff is not None and cutoff < (cutoff_of(saved.cutoffs) or FOREVER)
+    return is_later and are_unrelated(present.context, saved.context)
 
 
 def _is_written_whole(present: Entry, saved: Entry, has_intents: bool) -> bool:
@@ -167,18 +174,19 @@ async def set_aside_in(
         if page.end is None:
             break
         after, keys = page.end, keys[bisect_right(keys, page.end) :]
-    return kept | await _reviving_in(client, with_cutoffs), doubted
+    return kept | await _outlasting_in(client, with_cutoffs), doubted
 
 
-async def _reviving_in(client: Client, saved: Mapping[bytes, Entry]) -> set[bytes]:
-    """Return the keys whose merge may bring back expired values. A scan shows neither those nor the cutoffs."""
+async def _outlasting_in(client: Client, saved: Mapping[bytes, Entry]) -> set[bytes]:
+    """Return the keys whose merge may bring back expired values, or undo a newer expiry. A scan shows neither."""
     found: set[bytes] = set()
 
     async def inspect(identity: bytes) -> None:
         stored = {held.encoded for held in (await client.inspect(identity)).values() if held and held.encoded}
         entry, now = saved[identity], from_wall_ms(int(1000 * cluster_time.now_s()))
         if not stored or any(
-            revives(entry, one, now) or revives(one, entry, now) for one in map(Entry.from_bytes, stored)
+            revives(entry, one, now) or revives(one, entry, now) or prolongs(entry, one)
+            for one in map(Entry.from_bytes, stored)
         ):
             found.add(identity)
 

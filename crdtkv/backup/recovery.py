@@ -1,6 +1,6 @@
 """`Recoverable`: what the archives at a destination can recover, and which archive and backup serve a time."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from crdtkv.archive.accounting import SKEW_MS
@@ -10,6 +10,7 @@ from crdtkv.archive.spans import Base, Span, obstacle_at, replay_from_ms, spans_
 from crdtkv.backup.archive_objects import Archive, bases_of, ledgers_at
 from crdtkv.backup.destination import Destination
 from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.repository import Skip
 from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError
 
@@ -35,12 +36,14 @@ class Recoverable(NamedTuple):
         """Return how many of the selected buckets (all) the archive lacks at a time."""
         return sum(not one.is_held for name, one in self.buckets_at(at_ms).items() if name in selected or not selected)
 
-    def has_writes_after(self, at_ms: int, selected: Collection[str]) -> bool:
-        """Return whether the archive has later changes of the selected buckets (all). Raises `StorageError`."""
+    def entries_after(
+        self, at_ms: int, selected: Collection[str], skip: Skip | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the identities and entries in all later changes of some buckets (all), as `Archive.changes` does."""
         states = self.buckets_at(self.ledger.last_ms).items()
         wanted = {name.encode(): one.generation for name, one in states if name in selected or not selected}
-        changes = self.archive.changes(self.ledger, at_ms + 1, self.ledger.last_ms, lambda *_: None)
-        return any(any(entries_in(payload, wanted)) for _, payload in changes)
+        for _, payload in self.archive.changes(self.ledger, at_ms + 1, self.ledger.last_ms, lambda *_: None, skip):
+            yield from entries_in(payload, wanted)
 
     def obstacle_after(self, at_ms: int) -> str:
         """Return why a span ends at a time."""

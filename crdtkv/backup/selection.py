@@ -5,7 +5,7 @@ silence: once applications have written to a rebuilt bucket, no second restore c
 """
 
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 
 from crdtkv.archive.accounting import SKEW_MS
@@ -14,7 +14,7 @@ from crdtkv.backup.archive_objects import ledgers_at
 from crdtkv.backup.emptied import emptied_in
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.recovery import Recoverable, choose, recoverable_at, recoverable_in
-from crdtkv.backup.repository import LATEST, Repository
+from crdtkv.backup.repository import LATEST, Repository, Skip
 from crdtkv.backup.timelines import in_service, timelines_of
 from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError
@@ -102,6 +102,13 @@ class Selection:
         self._note(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
         return Selected(next(one for one in backups if one.name == source.base.name), source, chosen_ms)
 
+    def entries_after(self, at_ms: int, skip: Skip | None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield all that was archived after a time of the cluster that the command writes to."""
+        own, destination = self._purpose.cluster, self._repository.destination
+        backups = [one for one in self._repository.finished(skip=lambda _: None) if own and one.identity.matches(own)]
+        for one in {one.archive: one for one in recoverable_at(destination, backups)}.values():
+            yield from one.entries_after(at_ms, self._buckets, skip)
+
     def archived_after(self, backup: Manifest) -> int:
         """Return how far an archive goes on beyond a backup that a new cluster is rebuilt from, or else 0."""
         own = self._purpose.cluster
@@ -127,7 +134,7 @@ class Selection:
         if last.ledger.last_ms <= exact_ms + RESOLUTION_MS:
             return
         until = shown_time(last.ledger.last_ms)
-        if self._purpose.cluster and last.has_writes_after(exact_ms + RESOLUTION_MS, self._buckets):
+        if self._purpose.cluster and any(last.entries_after(exact_ms + RESOLUTION_MS, self._buckets)):
             raise ConfigError(
                 f"nothing was written: the archive has writes until {until}, but may lack some after "
                 f"{shown_time(exact_ms)} ({last.obstacle_after(exact_ms)}). To take all that it has, pass "

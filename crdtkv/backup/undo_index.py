@@ -3,12 +3,19 @@
 import contextlib
 import sqlite3
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 
+from crdtkv.backup.undo_content import Place, content_at
 from crdtkv.backup.undo_rules import History
+from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.causality.dot import Dot
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.errors import StorageError
 from crdtkv.ids import Key, parse_identity
 from crdtkv.ring.token import identity_in, storage_key_of
+
+_KEYS_CACHED = 256
 
 
 class Index:
@@ -18,6 +25,7 @@ class Index:
         self._database = database
         database.executescript(
             "CREATE TABLE history (key PRIMARY KEY, e0 DEFAULT x'', e1 DEFAULT x'', e2 DEFAULT x'', e3 DEFAULT x'');"
+            "CREATE TABLE rewritten (key, path, member, PRIMARY KEY (key, path, member));"
             "CREATE TABLE names (identity, is_saved)"
         )
 
@@ -29,12 +37,36 @@ class Index:
             ((storage_key_of(identity), entry.to_bytes()) for identity, entry in entries),
         )
 
+    def add_later(self, entries: Iterable[tuple[bytes, bytes]]) -> None:
+        """Find `History.rewritten` in the identities and entries of all changes after the window."""
+        removed_in = lru_cache(_KEYS_CACHED)(self._removed_in)
+        for identity, encoded in entries:
+            key = storage_key_of(identity)
+            removed, seen = removed_in(key)
+            for place, part in content_at(Entry.from_bytes(encoded), 0).parts.items() if removed else ():
+                if place in removed and any(not isinstance(dot, Dot) or dot not in seen for dot in part.writes):
+                    removed.remove(place)
+                    row = key, cbor.encode([*place.path]), place.member
+                    self._database.execute("INSERT OR IGNORE INTO rewritten VALUES (?, ?, ?)", row)
+
     def changed(self) -> Iterator[tuple[Key, History]]:
         """Yield the keys whose entries are not all equal."""
         for stored, *encoded in self._database.execute("SELECT * FROM history WHERE coalesce(e1, e2, e3) IS NOT NULL"):
             key = parse_identity(identity_in(stored))
             whole = [encoded[0] if one is None else one for one in encoded]
-            yield key, History(*[Entry.from_bytes(one) if one else Entry.empty(key.type_tag) for one in whole])
+            e0, e1, e2, e3 = [Entry.from_bytes(one) if one else Entry.empty(key.type_tag) for one in whole]
+            rows = self._database.execute("SELECT path, member FROM rewritten WHERE key = ?", (stored,))
+            rewritten = frozenset(Place(tuple(cbor.decode(path)), member) for path, member in rows)
+            yield key, History(e0, e1, e2, e3, rewritten)
+
+    def _removed_in(self, key: bytes) -> tuple[set[Place], CausalContext]:
+        """Return the parts of a key that the window has removed, and its context at the end."""
+        row = self._database.execute("SELECT e0, e2 FROM history WHERE key = ?", (key,)).fetchone()
+        if row is None or not row[0] or row[1] is None:
+            return set(), EMPTY
+        start = Entry.from_bytes(row[0])
+        end = Entry.from_bytes(row[1]) if row[1] else Entry.empty(start.type_tag)
+        return content_at(start, 0).parts.keys() - content_at(end, 0).parts.keys(), end.context
 
     def note(self, identity: bytes, is_saved: bool) -> None:
         """Note that the backup has a key, or that the cluster has."""

@@ -23,12 +23,16 @@ class Verdict(NamedTuple):
 
 
 class History(NamedTuple):
-    """A key at the start and the end of a window, and after the `RESOLUTION_MS` by which each may lag."""
+    """A key at the start and the end of a window, and after the `RESOLUTION_MS` by which each may lag.
+
+    The window has removed the `rewritten` parts, and they were written after it. A second removal leaves no other sign.
+    """
 
     start: Entry
     after_start: Entry
     end: Entry
     after_end: Entry
+    rewritten: frozenset[Place] = frozenset()
 
 
 def undeleted(good: Content, now: Content, is_big: bool) -> Verdict:
@@ -61,10 +65,11 @@ def overwritten(good: Content, now: Content, is_big: bool) -> Verdict:
 
 def reverted(history: History, end_s: float, now: Content, seen: CausalContext, now_s: float, is_big: bool) -> Verdict:
     """Return the parts that changed in a window, and not since, to their start. `seen` is the key's present context."""
-    start, after_start, end, after_end = [content_at(entry, end_s) for entry in history]
+    start, after_start, end, after_end = [content_at(entry, end_s) for entry in history[:4]]
     good, bad = content_at(history.start, now_s), content_at(history.end, now_s)
     damaged = (start.differences(end) | good.differences(bad)) & now.differences(good)
     undone = {place for place in damaged if now.continues(bad, place) or now.continues(end, place)}
+    undone -= history.rewritten
     if not now.parts and not is_big and _is_deleted_since(history.end, bad, seen):
         undone.clear()
     if is_past(content_at(history.start, 0).cutoff, now_s) and not now.equals(bad):

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_confined
-from crdtkv.backup.repository import LATEST
-from crdtkv.backup.selection import Purpose
+from crdtkv.backup.repository import LATEST, repository_at
+from crdtkv.backup.selection import Purpose, Selection
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.backup.undo_index import Index, temporary_index
@@ -74,6 +74,8 @@ class Source:
                     raise ConfigError(
                         f"the data {RESOLUTION_MS // 1000} s after each time is needed too: {error}"
                     ) from None
+            selection = Selection(repository_at(self.places[0]), [self.bucket.name], Purpose(self.identity), complain)
+            index.add_later(selection.entries_after(end_ms, complain if self.allow_incomplete else None))
             complain(f"the period is --at {shown_time(start_ms)} --until {shown_time(end_ms)}")
             yield "the changes of that period", lambda work: work.revert(index.changed(), end_ms / 1000)
 

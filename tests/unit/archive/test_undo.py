@@ -48,10 +48,11 @@ class Operator:
         self.lines.sort()
         return {outcome: count for outcome, count in tally.counts.items() if count}
 
-    async def revert(self, good, bad, after_good=None, after_bad=None):
+    async def revert(self, good, bad, after_good=None, after_bad=None, later=()):
         with temporary_index() as index:
             for position, entries in enumerate([good, after_good or good, bad, after_bad or bad]):
                 index.add(position, entries)
+            index.add_later((identity, entry.to_bytes()) for identity, entry in later)
             return await self.undo("revert", index.changed(), time.time())
 
     @property
@@ -196,6 +197,23 @@ async def test_what_has_changed_again_is_listed_with_its_three_values(kv, operat
     assert await operator.revert(good, bad) == {"partly_kept": 1}
     assert operator.lines == ["kept: default/board/b: member 'ada': was 1, became 0, now 5"]
     assert await kv.board("b").value() == {"ada": 5, "bob": 1, "eve": 5}
+
+
+async def test_a_repeat_does_not_bring_back_what_was_removed_again(kv, operator):
+    async def remove():
+        await kv.set("roles").remove("admin")
+        await kv.map("user").delete()
+
+    await kv.set("roles").add("admin", "guest")
+    await kv.map("user").lww("name").put("Ada")
+    good = await operator.save()
+    await remove()
+    bad = await operator.save()
+    assert await operator.revert(good, bad, later=good) == {"overwritten": 1, "written": 1}  # from a stale replica
+    undone = await operator.save()
+    await remove()
+    assert await operator.revert(good, bad, later=undone) == {"kept": 2}
+    assert (await kv.set("roles").members(), await kv.map("user").keys()) == ({"guest"}, [])
 
 
 async def test_a_repeat_keeps_later_writes_that_look_like_the_damage(kv, operator):

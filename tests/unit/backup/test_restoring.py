@@ -152,9 +152,13 @@ async def test_the_expiry_of_one_side_brings_back_nothing_that_has_expired_on_th
     assert await restored_over(other, expired.merge(lasting)) == (False, True)
 
 
+async def test_a_restore_does_not_prolong_a_key_that_was_given_an_expiry_since():
+    assert await restored_over(in_life("set", EU, 600, 1)[1], in_life("set", US, 900, 2)[1]) == (False, True)
+
+
 async def test_a_restore_merges_live_keys_and_a_renewal_that_the_cluster_has_lost():
     one, other = in_life("set", EU, 600, 1)[1], in_life("set", US, 900, 2)[1]
-    assert await restored_over(one, other) == (True, False)
+    assert await restored_over(other, one) == (True, False)
     written, expired = in_life("set", EU, -60, 1)
     renewed = after(written, US, 1, "set_expiry")
     assert await restored_over(expired, renewed, outdated=frozenset(["default"])) == (True, False)
