@@ -2,7 +2,9 @@
 
 import argparse
 import multiprocessing
+import os
 import sys
+import time
 from collections import Counter
 from functools import partial
 
@@ -11,9 +13,9 @@ from .runs import run_story
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.recovery", description=__doc__)
-    parser.add_argument("seed", type=int, help="the first seed")
+    parser.add_argument("seed", type=int, nargs="?", default=int(time.time()) * 1000, help="default: a fresh one")
     parser.add_argument("--runs", type=int, default=1, help="how many seeds (default: 1, with its log)")
-    parser.add_argument("--jobs", type=int, default=1, help="processes (default: 1)")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     arguments = parser.parse_args()
     if min(arguments.runs, arguments.jobs) < 1:
         parser.error("--runs and --jobs must be positive")

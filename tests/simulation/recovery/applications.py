@@ -91,6 +91,7 @@ class Applications:
         except CrdtkvError as error:
             if error.maybe_applied:
                 version.change, version.states = lambda _: [None], [None]
+                self._machine.note(f"    {key} is in doubt: {error}")
                 self._retire(key)
             else:
                 self._model.refuse(key, version)

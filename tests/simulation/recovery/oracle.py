@@ -121,6 +121,7 @@ class Oracle:
                     change = _perhaps(change)
                 for _ in {id(first), id(done)}:
                     self.model.amend(key, first.began_s, self.now_s, change)
+        self.settle()  # or the check would still allow the states from before
         self.check(f"undelete{' --overwrite' * overwrites}{' --until' * bool(until)}", [bucket])
 
     def recovered(self, what, done, lost_s, window_of, buckets=BUCKETS):

@@ -24,13 +24,13 @@ class Verdict(NamedTuple):
         return f"seed {self.seed} FAILED\n  {self.failure}\n  replay: {replay}" if self.failure else f"seed {self.seed}"
 
 
-def run_story(seed, write=None):
-    """Run a seed; `write` gets the lines of its log."""
+def run_story(seed, write=None, scenes=None):
+    """Run a seed; `write` gets the lines of its log, and the names of `scenes` replace those that it draws."""
     machine = Machine(seed, write)
     story, invariant, failure = Story(seed, machine), "", None
     with story.sites.reachable(), machine.running(), _rare_garbage_collections():
         try:
-            story.play()
+            story.play(scenes)
         except InvariantViolated as violated:
             invariant, failure = violated.violations[0].invariant, str(violated.violations[0])
         except Exception as error:

@@ -49,7 +49,7 @@ class Story:
     def now_s(self):
         return self.machine.now_s
 
-    def play(self):
+    def play(self, names=None):
         random, oracle = self.random, self.oracle
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
         kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots]
@@ -60,7 +60,7 @@ class Story:
             self._keep_archiver()
             self._work()
             oracle.must("create")
-            for scene in random.choices(kinds, k=SCENES):
+            for scene in [getattr(self, name) for name in names] if names else random.choices(kinds, k=SCENES):
                 self._skip(random.choice((0, 0, 2, 13, 25)) * HOUR_S)
                 self.machine.note(f"== {scene.__name__}")
                 oracle.clock_error_s = random.choice((0, -2 * DAY_S, 9 * DAY_S)) * self.has_wrong_clocks

@@ -1,0 +1,102 @@
+"""The recovery oracle passes, is deterministic, and finds planted bugs.
+
+A search plays only the scenes that its bug needs. In `make night` it gets no such help.
+"""
+
+import os
+import time
+
+import pytest
+
+from crdtkv.archive.identity import Identity
+from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, undeleting
+from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.selection import Selection
+from crdtkv.server.backups import Backups
+
+from .planted_in_collection import collected_with_its_cutoff
+from .planting import replaced, together
+from .recovery.model import Model, wrong_parts
+from .recovery.runs import run_story
+
+pytestmark = pytest.mark.interpreted
+
+
+def lives_of_a_key_are_merged():
+    return together(collected_with_its_cutoff(), replaced(backup_files, "joined", key_lives._merged))
+
+
+def clusters_are_matched_by_name():
+    return replaced(Identity, "matches", lambda self, other: True)
+
+
+def latest_ends_at_a_gap():
+    return replaced(Selection, "_check_end", lambda *_: None)
+
+
+def latest_is_of_the_empty_cluster():
+    return replaced(selection, "emptied_in", lambda *_: ())
+
+
+def period_loses_its_first_backup():
+    return replaced(pruning, "_serving", lambda *_: ())
+
+
+def backups_are_ordered_by_local_clocks():
+    by_date = property(lambda self: (self.period_ms[0], self.name))
+    return together(replaced(Backups, "_now_s", lambda _: time.time()), replaced(Manifest, "order", by_date))
+
+
+def restore_ignores_later_writes():
+    return replaced(later_writes, "is_replaced", lambda *_: False)
+
+
+def undo_writes_nothing():
+    return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
+
+
+#: By bug: its scenes, and how the name of a check that finds it may begin.
+BUGS = {
+    lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
+    clusters_are_matched_by_name: (["rehearsal"], ("export", "restore", "undelete", "retention")),
+    latest_ends_at_a_gap: (["disaster"], "restore --at latest"),
+    latest_is_of_the_empty_cluster: (["disaster"], "restore"),
+    period_loses_its_first_backup: (["backup"] * 3, "retention"),
+    backups_are_ordered_by_local_clocks: (["backup"], ("retention", "export")),
+    restore_ignores_later_writes: (["disaster"], "restore"),
+    undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_commands_produce_the_data_of_the_model(seed):
+    verdict = run_story(seed)
+    assert verdict.failure is None, str(verdict)
+    assert sum(count for name, count in verdict.counts.items() if "checked" in name) > 50
+
+
+@pytest.mark.long
+def test_a_seed_always_gives_the_same_log():
+    assert len({run_story(1, scenes=["bad_deploy", "disaster"]).digest for _ in range(2)}) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.__name__)
+def test_a_planted_bug_is_found(bug):
+    scenes, checks = BUGS[bug]
+    scenes = None if os.environ.get("CRDTKV_NIGHT") else scenes
+    with bug():
+        verdicts = (run_story(seed, scenes=scenes) for seed in range(150))
+        found = next(one for one in verdicts if one.invariant.startswith(checks))
+    control = run_story(found.seed, scenes=scenes)
+    assert control.failure is None, str(control)
+
+
+def test_a_command_takes_effect_before_or_after_a_write_beside_it():
+    model = Model()
+    for at_s in (1, 5, 9):
+        model.begin("k", at_s, lambda state: {"n": state.get("n", 0) + 1}).ended_s = at_s + 1
+    model.amend("k", 4, 7, lambda _: [{"n": 100}])
+    assert model.possible("k", 3, 3) == [{"n": 1}]
+    assert [n for n in range(200) if not wrong_parts({"n": n}, model.possible("k", 10, 10))] == [101, 102]
