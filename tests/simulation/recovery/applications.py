@@ -15,7 +15,7 @@ from crdtkv.client.big.layout import index_of
 from crdtkv.encoding import cbor
 from crdtkv.operations.survey import connect_to
 
-from .model import EXPIRY, VALUE, visible
+from .model import EXPIRY, VALUE, anything, visible
 
 HOUR_S = 3600
 PAUSE_S = 1.0
@@ -90,7 +90,7 @@ class Applications:
             await call()
         except CrdtkvError as error:
             if error.maybe_applied:
-                version.change, version.states = lambda _: [None], [None]
+                version.change, version.states = anything, [None]
                 self._machine.note(f"    {key} is in doubt: {error}")
                 self._retire(key)
             else:

@@ -73,6 +73,10 @@ class Model:
             done = one.states = one.applied_to(done)
 
 
+def anything(_state):
+    return [None]
+
+
 def visible(state, now_s):
     return {} if state and state.get(EXPIRY, math.inf) <= now_s else state
 

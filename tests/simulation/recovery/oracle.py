@@ -18,7 +18,7 @@ from crdtkv.transfer.exporting import export_bucket
 from tests.simulation.planting import replaced
 
 from .applications import BUCKETS, states_in
-from .model import Model, undone, visible, wrong_parts
+from .model import Model, anything, undone, visible, wrong_parts
 
 PLACE, EXPORT = "backups/", Path("export.jsonl")
 #: The manual's figures: the resolution of an archive, and how far one wrong clock can move the agreed time.
@@ -81,6 +81,7 @@ class Oracle:
         began_s = self.now_s
         self.machine.sleep(0.5)
         self.machine.until(lambda: self.site.unsettled(began_s))
+        self.applications.finish_writes()
         self.settled_s = began_s
 
     def listed(self):
@@ -117,7 +118,9 @@ class Oracle:
         if first.code != 2 or done.code != 2:  # else it has refused, and must have changed nothing
             for key in self._keys_in([bucket]):
                 change = self._undeleted(key, window, overwrites, "--at" in source, until)
-                if done.code or _lists(done, key):
+                if _lists(done, key, "contested"):
+                    change = anything
+                elif done.code or _lists(done, key):
                     change = _perhaps(change)
                 for _ in {id(first), id(done)}:
                     self.model.amend(key, first.began_s, self.now_s, change)
@@ -126,9 +129,11 @@ class Oracle:
 
     def recovered(self, what, done, lost_s, window_of, buckets=BUCKETS):
         """Check buckets that were lost at a time. `window_of` a key says what must be back; None allows anything."""
-        self.settle()
         nodes = self.site.nodes.values()
-        self.machine.until(lambda: any(node.core.topology.restores.is_active for node in nodes) and "buckets refuse")
+        self.machine.until(
+            lambda: any(node.core and node.core.topology.restores.is_active for node in nodes) and "buckets refuse"
+        )
+        self.settle()
         for key in self._keys_in(buckets):
             window = None if done and _lists(done, key) else window_of(key)
             states = self.model.possible(key, window[0], min(window[1], lost_s)) if window else [None]
@@ -192,8 +197,8 @@ def _perhaps(change):
     return lambda now: [now, *change(now)]
 
 
-def _lists(process, key):
-    return re.search(rf"^[a-z: ,]+: {re.escape(repr(key))}\b", process.output["stderr"], re.MULTILINE)
+def _lists(process, key, label="[a-z ]+"):
+    return re.search(rf"^crdtkv: {label}: {re.escape(repr(key))}\b", process.output["stderr"], re.MULTILINE)
 
 
 def _spans_in(listed, backups):

@@ -16,6 +16,7 @@ from crdtkv.sim.plan.shape import Shape, Weather
 from crdtkv.sim.world.stored import violated
 
 from .applications import BUCKETS, HOUR_S, Applications
+from .model import anything
 from .oracle import DAY_S, Oracle, iso, window_at
 from .site import Site, Sites
 
@@ -136,7 +137,7 @@ class Story:
         named = [name for name in BUCKETS if f"horizon of bucket {name}" in done.output["stderr"] and not done.code]
         self.oracle.settle()
         for key in [key for key in self.oracle.model.histories if key.bucket in named]:
-            self.oracle.model.amend(key, began_s, self.now_s, lambda _: [None])
+            self.oracle.model.amend(key, began_s, self.now_s, anything)
         self.oracle.check("restore into an intact cluster")
 
     def dropped_bucket(self):
