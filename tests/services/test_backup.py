@@ -159,7 +159,7 @@ async def test_requests_that_cannot_be_carried_out_are_explained(cluster: LocalC
     made = (await create("--json")).json
     assert (await create("--json")).json == made  # it was repeated: nothing is made again
     about = Path(made[0]["directory"]) / ABOUT
-    about.write_text(json.dumps({**json.loads(about.read_text()), "made_at_s": 1000.0}))
+    about.write_text(json.dumps({**json.loads(about.read_text()), "period_ms": [1000, 1000]}))
     again = await create()
     assert again.code == 2
     assert "backup 'twice' already exists" in again.complaint
