@@ -95,6 +95,9 @@ class Features:
         #: A step of a sequence may keep the expiry of a field.
         self.kept_field_expiry = version >= 5
 
+        #: Other data centers witness a node's position, and a restored disk is judged bucket by bucket.
+        self.rollbacks = version >= 6
+
 
 @lru_cache(maxsize=16)
 def features_of(version: int) -> Features:

@@ -98,6 +98,7 @@ COUNTERS = {
     "rights_requested": "Times another node was asked for rights to decrement a bounded counter",
     "rights_given": "Times rights to decrement a bounded counter were given to another node",
     "incarnations_renewed": "Times this node detected that it had lost writes",
+    "old_entries_discarded": "Entries of a restored disk that were dropped, because they preceded a horizon",
     "entries_released": "Entries dropped because other nodes are the home replicas of their keys now",
     "shards_released": "Partitions given away after a change of the ring",
     "takeovers_proposed": "Proposals to take over the share of a node that stays down",

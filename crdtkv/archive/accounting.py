@@ -45,6 +45,7 @@ class Report(BaseModel):
     datacenter: str
     disks: list[str]
     chain: int
+    runs: list[int] = []
     is_whole: bool
     subjects: dict[str, Sent]
     now_ms: int
@@ -163,11 +164,12 @@ class Round:
             if node not in reports:
                 continue
             report = reports[node]
-            if report.chain != source.chain:
+            if report.chain != source.chain or not set(source.runs) <= set(report.runs):
                 is_new = not source.chain and was_watched and self._now_ms - source.heard_ms <= WATCHED_MS
                 if not (is_new and report.is_whole):
                     self._lose(source.until_ms, f"{node} may not have published all its writes")
                 source.chain, source.subjects = report.chain, {}
+            source.runs = report.runs[-1:]
             source.heard_ms, source.silent_ms, source.is_absent = self._now_ms, 0, False
             others = [name for name in ledger.memberships if name != datacenter and ledger.datacenter in (None, name)]
             replicated_ms = min([report.replicated_ms.get(name, 0) for name in others], default=report.now_ms)

@@ -61,6 +61,8 @@ class Source(BaseModel):
     silent_ms: int = 0
     is_absent: bool = False
     chain: int = 0
+    #: The process that reported last, if the node names it.
+    runs: list[int] = []
     subjects: dict[str, Received] = {}
 
 

@@ -21,6 +21,8 @@ from crdtkv.node.enrollment.datacenter_life import DatacenterLife
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
 from crdtkv.node.enrollment.lost_shards import LostShards
 from crdtkv.node.enrollment.power_loss import PowerLoss
+from crdtkv.node.enrollment.reboot import Reboot
+from crdtkv.node.enrollment.remote_witnesses import RemoteWitnesses
 from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
 from crdtkv.node.geo_replication.archive_feed import ArchiveFeed
 from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
@@ -83,6 +85,7 @@ from crdtkv.node.requests.router import RequestRouter
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.tombstone_gc.batch import CollectorParts
 from crdtkv.node.tombstone_gc.collection import Collection
+from crdtkv.node.tombstone_gc.discarding import Discarding
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
 from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.node.tombstone_gc.requeueing import Requeueing
@@ -110,7 +113,7 @@ class NodeSettings:
     `topology` is the last known document, `starts` counts the starts including this one. `is_checked` says that the
     host has verified that no other node remembers a later start, `is_replacement` that this disk replaces an earlier
     one of this node (`storage.identity`). `run` is a random id of this process; a host whose disks can be restored must
-    give one (`storage.positions`).
+    give one (`storage.positions`), and say whether it `is_rebooted` (`storage.start_check`).
     """
 
     config: ClusterConfig
@@ -122,6 +125,7 @@ class NodeSettings:
     is_checked: bool = True
     is_replacement: bool = False
     run: int | None = None
+    is_rebooted: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,8 +253,12 @@ def assemble(  # noqa: PLR0915
     all_nodes = AllNodes(kernel, bus)
     horizons = Horizons(kernel, store, config.collection.gc_grace_s)
     has_strays = hints.has_entries or bool(held.leftover)
-    old_copy = OldCopy(kernel, store, replica, horizons, fence, all_nodes, not marks.started_empty, has_strays)
-    continuity = Continuity(kernel, replica, store, settings.run, config.collection.gc_grace_s)
+    acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
+    discarding = Discarding(kernel, replica, hints, outbox, acceptor.discard)
+    old_copy = OldCopy(kernel, replica, horizons, fence, all_nodes, discarding, not marks.started_empty, has_strays)
+    reboot = Reboot(kernel, store, replica.write_actor, random, settings.is_rebooted)
+    witnesses = RemoteWitnesses(kernel, bus)
+    continuity = Continuity(kernel, replica, store, settings.run, config.collection.gc_grace_s, reboot, witnesses)
     enrollment = Enrollment(
         kernel,
         replica,
@@ -296,7 +304,6 @@ def assemble(  # noqa: PLR0915
     elsewhere = RemoteQuorums(kernel, bus)
     remote_forwarding = RemoteForwarding(kernel, bus, operations)
     router = RequestRouter(kernel, keys, selector, operations, remote_forwarding, entries, calls_max)
-    acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
     proposer = Proposer(kernel, replica, local, keys, acceptor, own_answers, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     stability = Stability(kernel, replica, hints, outbox, held, acceptor.open, fence, horizons, old_copy, bus)

@@ -32,7 +32,7 @@ from crdtkv.wire.client_messages import (
 from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.datacenter_messages import BusSender, RightsWanted
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import ClockReply, ClockRequest, RootsReply
+from crdtkv.wire.node_messages import ClockReply, ClockRequest
 
 #: Bytes that a status for another data center counts as, because its work exceeds its size.
 STATUS_BYTES = 1024 * 1024
@@ -137,7 +137,7 @@ class BusDispatch:
             if parts.bus.has_room(node) and placement is not None and placement.includes(datacenter):
                 parts.bus.send(node, EntriesReply(message.id, [parts.local.read(key)[0]]))  # held until it is durable
             return
-        if isinstance(message, RootsReply) and parts.enrollment.lost.answered(message):
+        if parts.enrollment.received(node, message):
             return
         if parts.collection.received(node, message) or parts.forgotten.received(node, message):
             return

@@ -178,7 +178,7 @@ class Dispatch:
         handler = self._from_node.get(kind)
         if handler is None:
             self._step.stats.count("junk_messages")
-        elif kind in self._unserved:
+        elif kind in self._unserved or (node in self._cluster.distrusted and kind in _RELIED_ON):
             self._refuse_node(node, request, "quarantined", [])
         elif kind in _READS and not self._step.has_room_for(node):
             self._refuse_node(node, request, CONGESTED, [])

@@ -8,8 +8,8 @@ so the node returns with a new incarnation: as a learner that the other replicas
 If only the write-ahead log is damaged, the store keeps every commit before the damage. The node still returns as a
 learner, and the damaged log is preserved.
 
-A restored copy is set aside as well, if it is older than `gc_grace_s` (`fence`): it would resurrect data that was
-deleted since.
+A restored copy from before cluster version 6 is set aside as well, if it is older than `gc_grace_s` (`fence`): it would
+resurrect data that was deleted since.
 
 A directory is created for its owner only, and a warning is logged if others can read one.
 

@@ -94,6 +94,8 @@ class Erasure:
                     set_aside.keep(self._data)
                 elif is_serving:
                     await asyncio.to_thread(set_aside.expire, self._data, now_s, self._config.set_aside_max_age_s)
+                elif self._config.set_aside_max_age_s and await self.compacting.with_core(_lacks_only_room):
+                    await asyncio.to_thread(set_aside.make_room, self._data)
                 if is_serving and self._config.backup_max_age_s:
                     await self._backups.delete_older(now_s - self._config.backup_max_age_s)
             except (OSError, CrdtkvError) as error:
@@ -147,6 +149,13 @@ class Erasure:
 
 def _time_in(name: str) -> int:
     return int(name.partition("-")[0])
+
+
+def _lacks_only_room(core: NodeCore) -> bool:
+    """Return whether the node is the only learner, reaches all other replicas, and has a full disk."""
+    cluster = core.parts.kernel.cluster
+    has_sources = all(cluster.is_alive(peer) for peer in core.parts.anti_entropy.peers)
+    return cluster.ring.learners == {cluster.node} and has_sources and not core.health.has_disk_space
 
 
 def _standing(core: NodeCore) -> tuple[float, bool, bool]:

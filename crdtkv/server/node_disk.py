@@ -86,6 +86,11 @@ class NodeDisk:
             self._check.conclude(self.store, self.who, self._starts_remembered, recorded, secrets.randbits(64), is_sole)
         )
 
+    @property
+    def is_rebooted(self) -> bool:
+        """Whether this machine cannot tell the store from a restored snapshot."""
+        return self._check.is_rebooted(self.store) or self.marker.shares_volume
+
     def _become(self, who: identity.Identity) -> None:
         if who is not self.who:
             log.warning("new incarnation %016x: %s", who.incarnation, who.renewed_because)

@@ -147,6 +147,7 @@ class NodeServer:
             is_checked,
             disk.who.is_replacement,
             SystemRandom().getrandbits(64),
+            disk.is_rebooted,
         )
         world = self._start_core(settings, owner)
         on_stop.callback(links.close)

@@ -30,8 +30,11 @@ class RunMarker:
     def __init__(self, data: Path, node: str, boot: str) -> None:
         blank = bytes(_DURABLE.stop) + boot.encode()
         name = f"{node}-{hashlib.sha256(bytes(data.resolve())).hexdigest()[:16]}"
+        #: Whether a snapshot may include the marker. The root volume cannot be restored without a reboot.
+        self.shares_volume = False
         try:
             path = _private_directory(data) / name
+            self.shares_volume = _volume_of(path) == _volume_of(data) != Path("/")
             if not path.exists() or path.read_bytes()[_DURABLE.stop :] != boot.encode():
                 path.write_bytes(blank)
             with path.open("r+b") as file:
@@ -48,6 +51,10 @@ class RunMarker:
     def close(self) -> None:
         """Release the mapping; the file stays."""
         self._map.close()
+
+
+def _volume_of(path: Path) -> Path:
+    return next(place for place in (path.resolve(), *path.resolve().parents) if os.path.ismount(place))
 
 
 def _private_directory(data: Path) -> Path:

@@ -1,7 +1,8 @@
 """The stores and logs that a node has set aside (`data_directory`), and when they are deleted.
 
 One may be the last copy of some data. So it expires only if it has the file `EXPIRES`, which is removed if other
-replicas cannot rebuild the node. The file is empty until they have, and then holds that time.
+replicas cannot rebuild the node. The file is empty until they have, and then holds that time. A disk is not
+sized for two stores, so such a one goes early if it keeps the node from being rebuilt.
 """
 
 import contextlib
@@ -42,8 +43,19 @@ def expire(data: Path, now_s: float, max_age_s: float) -> None:
         if not rebuilt_s.isdigit() or int(rebuilt_s) > now_s:
             write_whole(place / MARK, str(int(now_s)))
         elif 0 < max_age_s <= now_s - int(rebuilt_s):
-            for file in place.iterdir():
-                if file.name != MARK and file.is_file():  # the mark goes last, so that a restart continues
-                    file.unlink()
-            shutil.rmtree(place)
-            log.info("deleted %s (storage.set_aside_max_age_s)", place)
+            _delete(place, "storage.set_aside_max_age_s")
+
+
+def make_room(data: Path) -> None:
+    """Delete all that would expire, for a learner whose disk is full. Raises `OSError`."""
+    for place in stores_in(data):
+        if (place / MARK).exists():
+            _delete(place, "the disk is full, and intact replicas are rebuilding this node")
+
+
+def _delete(place: Path, reason: str) -> None:
+    for file in place.iterdir():
+        if file.name != MARK and file.is_file():  # the mark goes last, so that a restart continues
+            file.unlink()
+    shutil.rmtree(place)
+    log.info("deleted %s (%s)", place, reason)

@@ -24,6 +24,7 @@ from crdtkv.errors import StorageError
 from crdtkv.ids import MAX_STARTS
 from crdtkv.storage import rows
 from crdtkv.storage.files import write_whole
+from crdtkv.storage.positions import is_past_grace
 from crdtkv.storage.store import Store
 
 FILE_NAME = "identity.json"
@@ -159,8 +160,7 @@ def is_fenced(who: Identity, store: Store, wall_ms: int, gc_grace_s: float) -> b
 
     A disk that continues its incarnation is never fenced, however long its node was away: tombstones wait for it.
     """
-    alive_at_ms = _number(store.get(rows.ALIVE_AT))
-    return who.renewed_because is not None and alive_at_ms is not None and wall_ms - alive_at_ms >= gc_grace_s * 1000
+    return who.renewed_because is not None and is_past_grace(store, wall_ms, gc_grace_s)
 
 
 def save(record: IdentityRecord, owner: Owner, identity: Identity) -> None:

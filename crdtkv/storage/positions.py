@@ -12,11 +12,27 @@ from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
 POSITION_BYTES: Final = 24
+EARLIER_MAX: Final = 32
 
 
 def position_of(incarnation: int, run: int, commits: int) -> bytes:
     """Encode a position."""
     return (incarnation << 128 | run << 64 | commits).to_bytes(POSITION_BYTES, "big")
+
+
+def run_in(position: bytes) -> bytes:
+    """Return the id of a position's run."""
+    return position[8:16]
+
+
+def each_in(joined: bytes) -> list[bytes]:
+    """Split several positions."""
+    return [joined[at : at + POSITION_BYTES] for at in range(0, len(joined), POSITION_BYTES)]
+
+
+def with_latest(joined: bytes, position: bytes) -> bytes:
+    """Return a position, followed by those of up to `EARLIER_MAX` other incarnations."""
+    return position + b"".join([one for one in each_in(joined) if one[:8] != position[:8]][:EARLIER_MAX])
 
 
 def archive_last_run(store: Store) -> None:
@@ -36,6 +52,14 @@ def has_lost(store: Store, incarnation: int, position: bytes) -> bool:
     if len(position) != POSITION_BYTES or int.from_bytes(position[:8], "big") != incarnation:
         return False
     return not continues(store, position) and not _contains(store.get(rows.run_row(position[8:16])), position)
+
+
+def is_past_grace(store: Store, wall_ms: int, gc_grace_s: float) -> bool:
+    """Return whether a store is too old by its age alone. From cluster version 6, only horizons count (`old_copy`)."""
+    alive_at = store.get(rows.ALIVE_AT)
+    if alive_at is None or store.get(rows.WHOLE_COPIES) is not None:
+        return False
+    return wall_ms - int.from_bytes(alive_at, "big") >= gc_grace_s * 1000
 
 
 def _contains(last: bytes | None, position: bytes) -> bool:

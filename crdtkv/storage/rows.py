@@ -27,6 +27,7 @@ p <minute 4> <number 8>  the operation records of one step, each its dot and tim
 z <kind 1> <time 7> <storage key>   when upkeep looks at a key (`due_rows`): for `expiry_queue` and `expiry_windows`,
                          and from cluster version 5 for `traced_keys`, `expiring_members` and `leftovers`
 u <bucket>               the drop or move up to which this disk was emptied of a bucket (`bucket_layout`)
+w <storage key>          when this node coordinated a write of the key while its disk was suspect (`discarding`)
 x <number 8>             a dead letter: a message that could not be decoded
 """
 
@@ -53,6 +54,8 @@ ACTOR: Final = _META + b"actor"
 ALIVE_AT: Final = _META + b"alive-at"
 POWER_LOSS: Final = _META + b"power-loss"
 POSITION: Final = _META + b"position"
+REBOOT: Final = _META + b"reboot"
+WHOLE_COPIES: Final = _META + b"whole-copies"
 COLLECTED_UNTIL: Final = _META + b"collected-until"
 TOPOLOGY: Final = _META + b"topology"
 OPERATIONS_MINUTE: Final = _META + b"operations-minute"
@@ -103,6 +106,7 @@ WAITS: Final = 0xA0
 MEMBERS: Final = 0xB0
 LEFTOVERS: Final = 0xC0
 EMPTIED_RANGE: Final = (b"u", b"v")
+WRITTEN_RANGE: Final = (b"w", b"x")
 HINT_RANGE: Final = (_HINT, b"i")
 NAMES_RANGE: Final = (_NAMES, b"o")
 PENDING_RANGE: Final = (b"q", b"r")
@@ -283,6 +287,11 @@ def expiry_in(row: bytes) -> tuple[int, bytes]:
 def names_row(storage_key: bytes) -> bytes:
     """Return the row that notes which actors of this node are not continued for a storage key."""
     return _NAMES + storage_key
+
+
+def written_row(storage_key: bytes) -> bytes:
+    """Return the row that notes a write on a disk that may be an old copy."""
+    return WRITTEN_RANGE[0] + storage_key
 
 
 def storage_key_in(row: bytes) -> bytes:

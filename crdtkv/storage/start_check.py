@@ -2,6 +2,7 @@
 
 - *Proven*: the run marker shows that no commit is missing, or the node shut down cleanly and the topology bucket knows
   of no later start. The node keeps its actors. A sole node needs the marker: its NATS may have been copied with it.
+  So may that of a whole data center, so without the marker the core seeks more evidence (`node.enrollment.reboot`).
 - *Outdated*: the marker or the bucket holds a durable position that the store lacks. The node takes a new incarnation.
 - *Unproven* otherwise. The start counts as a power loss: the node takes a new actor, and asks its peers
   (`node.enrollment.continuity`).
@@ -23,7 +24,7 @@ class Marked(NamedTuple):
 
 
 class StartCheck:
-    """One start. Both methods leave their result durable, and raise `StorageError` if they cannot."""
+    """One start. `establish` and `conclude` leave their result durable, or raise `StorageError`."""
 
     def __init__(self, record: IdentityRecord, owner: Owner, marked: Marked) -> None:
         self._record = record
@@ -55,8 +56,12 @@ class StartCheck:
             self._require_marker(store, who)
         return who
 
+    def is_rebooted(self, store: Store) -> bool:
+        """Return whether the marker fails to show that the store has all commits of the last run."""
+        return not positions.continues(store, self._marked.committed)
+
     def _require_marker(self, store: Store, who: Identity) -> None:
-        if who.renewed_because is None and not positions.continues(store, self._marked.committed):
+        if who.renewed_because is None and self.is_rebooted(store):
             store.put(rows.POWER_LOSS, rows.IS_NEW)
             store.commit()
             store.sync()

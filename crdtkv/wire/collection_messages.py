@@ -69,12 +69,18 @@ class HorizonsRequest(NamedTuple):
 
 
 class HorizonsReply(NamedTuple):
-    """The `horizons` and the `fence` of a node; unless it `is_informed`, others may know of later ones."""
+    """The `horizons` and the `fence` of a node; unless it `is_informed`, others may know of later ones.
+
+    From cluster version 6, `buckets` has flat rows: a name, whether the node is informed of that bucket, and the
+    partitions (as bits) of which it has a whole copy. If it `is_suspect`, its own disk may be an old copy.
+    """
 
     id: int
     horizons: list[object]
     fence: int
     is_informed: bool
+    buckets: list[object] | None = None
+    is_suspect: bool | None = None
 
 
 class ForgottenRequest(NamedTuple):

@@ -394,9 +394,15 @@ class PositionNotice(NamedTuple):
 
 
 class PositionRemembered(NamedTuple):
-    """The last position that the receiver announced to the sender; empty if there is none."""
+    """The last position that the receiver announced to the sender; empty if there is none.
+
+    From cluster version 6, it `is_firsthand` if the sender's present process has received it. Another data center adds
+    the last positions of `earlier` incarnations, joined.
+    """
 
     position: bytes
+    is_firsthand: bool | None = None
+    earlier: bytes | None = None
 
 
 class TopologyNews(NamedTuple):

@@ -247,6 +247,10 @@ def test_a_store_that_was_set_aside_ages_from_the_rebuild_and_only_if_it_is_mark
     assert len(holding(tmp_path, GONE)) == 2
     set_aside.expire(tmp_path, 1100, 100)
     assert os.listdir(tmp_path) == ["db.damaged-1"]
+    (tmp_path / "db.damaged-2").mkdir()
+    set_aside.mark(tmp_path / "db.damaged-2")
+    set_aside.make_room(tmp_path)
+    assert os.listdir(tmp_path) == ["db.damaged-1"]
 
 
 @pytest.mark.parametrize(("free_mib", "allowed"), [(530, 4), (520, 3), (330, 2), (140, 1), (70, 0)])

@@ -78,6 +78,13 @@ def test_a_marker_that_may_be_wrong_is_ignored(tmp_path, monkeypatch, flaw):
     assert (found.committed == position) == (not flaw)
 
 
+@pytest.mark.parametrize(("mounted", "is_shared"), [(".", True), ("data", False), ("/", False)])
+def test_a_marker_notices_that_it_is_on_the_data_volume(tmp_path, monkeypatch, mounted, is_shared):
+    monkeypatch.setenv(RUNTIME_DIR, str(tmp_path / "run"))
+    monkeypatch.setattr("os.path.ismount", lambda place: place in (tmp_path / mounted, place.parent))
+    assert RunMarker(tmp_path / "data", "eu-1", "monday").shares_volume == is_shared
+
+
 def test_the_marker_proves_nothing_about_a_run_of_an_older_release(tmp_path):
     store, record, owner = MemoryStore(), identity.IdentityFile(tmp_path), identity.Owner("shop", "eu", "eu-1")
     position = position_of(1, 2, 3)

@@ -2,11 +2,12 @@
 
 import asyncio
 import time
+from collections.abc import Mapping
 from typing import Annotated
 
 import typer
 
-from crdtkv.admin.node_status import parsed
+from crdtkv.admin.node_status import NodeStatus, parsed
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Wait
 from crdtkv.cli.output import EXIT_NO, complain, say
 from crdtkv.cli.session import with_client
@@ -38,7 +39,7 @@ def accept_loss(
             say(f"{name}: {count:,} shards have no intact replica")
         if not lost:
             say("no reachable node reports lost shards")
-            return True
+            return _are_all_judged(status)
         if not yes:
             complain("nothing was changed; pass --yes to serve these shards without the lost writes")
             return False
@@ -50,8 +51,18 @@ def accept_loss(
                 return False
             await asyncio.sleep(_POLL_S)
             status = parsed(await client.status())
+        if not _are_all_judged(status):
+            return False
         say("loss accepted: the shards are served again")
         return True
 
     if not with_client(config, dc, None, 5.0, act):
         raise typer.Exit(EXIT_NO)
+
+
+def _are_all_judged(status: Mapping[str, NodeStatus | None]) -> bool:
+    """Return whether no node is quarantined: such a one does not know yet which of its shards are lost."""
+    waiting = [name for name, node in status.items() if node and node.standing == "quarantined"]
+    if waiting:
+        complain(f"{', '.join(waiting)}: still quarantined; see the log for the reason, then run this again")
+    return not waiting

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection
 from typing import Any, ClassVar
 
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import CrdtkvError, InvalidRequest
+from crdtkv.errors import CrdtkvError, InvalidRequest, Unavailable
 from crdtkv.node.admin import bucket_status
 from crdtkv.node.assembly import Parts
 from crdtkv.node.geo_replication import archive_feed
@@ -264,6 +264,10 @@ class OperatorRequests:
 
     def _back_up(self, peer: Peer, request: BackupRequest) -> None:
         effects = self._parts.kernel.step.effects
+        if request.action in ("create", "stage") and self._parts.old_copy.may_revive:
+            reason = "the node's disk is an old copy that may hold deleted keys: retry when it has enrolled"
+            effects.send(peer, ErrorReply.of(request.id, Unavailable.because(reason)))
+            return
         if request.action not in archive_feed.ACTIONS:
             effects.backups.append((peer, request))
             return

@@ -6,7 +6,7 @@ operations, or a doubt about those of which this node cannot tell whether they w
 accepted a decided write keeps a trace of it for as long as its client may retry.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from crdtkv.causality.context import CausalContext
@@ -364,6 +364,11 @@ class Acceptor:
     def _entry_rank(self, key: PlacedKey) -> int:
         entry = self._replica.entries.get(key.storage_key)
         return 0 if entry is None else entry.context.highest(self.actor)
+
+    def discard(self, is_old: Callable[[bytes], bool]) -> None:
+        """Drop the open proposals of some storage keys, which a restored disk has brought back."""
+        for storage_key in [*filter(is_old, self.open)]:
+            self._close(self.open[storage_key], 0, ())
 
     def _rank_held(self, key: PlacedKey) -> int:
         held = self.open.get(key.storage_key)

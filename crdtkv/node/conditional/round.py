@@ -362,6 +362,7 @@ class Round(Call):
             with self._replica.entries.reserve.needed():
                 rows += (key.identity, decision.proposal.encoded, decision.store(), decision.entry.state.newest())
             self._replica.send_elsewhere(key)
+            self._replica.note_written(key)
             self._acceptor.learned(key, decision.proposal)
             is_shipped = is_shipped or bool(cluster.holders(key.shard))
         self._step.stats.count("proposals_decided", len(self._round_keys))

@@ -7,11 +7,15 @@ evidence cannot be overwritten.
 After an unproven start (`storage.start_check`) the node stays out of quorums until all peers have answered, for at most
 `WAIT_S`. Bounded counters wait without a limit, because a forgotten decrement would let the node spend the same rights
 again. Their writes are announced at once, so a peer that holds one also holds its position.
+
+After a `reboot` it waits as long for a witness that cannot have gone back with it, such as the `remote_witnesses`.
 """
 
 from typing import Final
 
 from crdtkv.errors import DamagedStore, ProtocolError
+from crdtkv.node.enrollment.reboot import Reboot
+from crdtkv.node.enrollment.remote_witnesses import RemoteWitnesses
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.standing import Condition
 from crdtkv.node.replica.replica import Replica
@@ -28,7 +32,18 @@ WAIT_S: Final = 2.0
 class Continuity(Scheduled):
     """The positions of one node and of its peers. Without a `run` id, none are kept."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, store: Store, run: int | None, grace_s: float) -> None:
+    def __init__(
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        store: Store,
+        run: int | None,
+        grace_s: float,
+        reboot: Reboot,
+        remote: RemoteWitnesses,
+    ) -> None:
+        self._reboot = reboot
+        self._remote = remote
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
@@ -41,27 +56,35 @@ class Continuity(Scheduled):
         #: The commit last announced to each peer whose memory has been checked.
         self._announced: dict[str, int] = {}
         self._received: dict[str, bytes] = {}
-        now, alive_at = kernel.step.now, store.get(rows.ALIVE_AT)
-        self._is_past_grace = alive_at is not None and now.wall_ms - int.from_bytes(alive_at, "big") >= grace_s * 1000
+        self._firsthand: set[str] = set()
+        self._is_past_grace = positions.is_past_grace(store, kernel.step.now.wall_ms, grace_s)
         positions.archive_last_run(store)
         if self._is_witnessed and store.get(rows.POWER_LOSS) is not None:
             self._await(self._peers())
-        self._wait_ends_s = now.monotonic_s + WAIT_S
+        self._wait_ends_s = kernel.step.now.monotonic_s + WAIT_S
 
     @property
     def waits_until(self) -> float | None:
         """The time until which this node must count in no quorum; None if it need not wait."""
         is_in_time = not self._commits or self._step.now.monotonic_s < self._wait_ends_s
-        return self._wait_ends_s if is_in_time and self._replica.unconfirmed_by else None
+        return self._wait_ends_s if self._reboot.is_waiting or (is_in_time and self._replica.unconfirmed_by) else None
 
     def linked(self, node: str) -> None:
         """Tell a peer the last position that it announced here."""
-        if self._is_witnessed:
-            self._step.effects.send(node, PositionRemembered(self._store.get(rows.position_row(node)) or b""))
+        if not self._is_witnessed:
+            return
+        position = self._store.get(rows.position_row(node)) or b""
+        if node in self._cluster.peer_of:
+            self._remote.answer(node, position)
+        else:
+            is_firsthand = node in self._firsthand and self._cluster.features.rollbacks
+            self._step.effects.send(
+                node, PositionRemembered(position[: positions.POSITION_BYTES], is_firsthand or None)
+            )
             self._schedule()
 
     def received(self, node: str, message: PositionNotice | PositionRemembered) -> None:
-        """Handle a peer's message.
+        """Handle a message of a node of any data center.
 
         Raises:
             ProtocolError: the position is malformed.
@@ -70,7 +93,12 @@ class Continuity(Scheduled):
         if len(message.position) not in (0, positions.POSITION_BYTES):
             raise ProtocolError(f"a position must have {positions.POSITION_BYTES} bytes, not {len(message.position)}")
         if isinstance(message, PositionRemembered):
-            self.check(node, message.position)
+            for position in positions.each_in(message.position + (message.earlier or b"")):
+                self.check(node, position)
+            self._reboot.heard(node, message.position, bool(message.is_firsthand))
+            if node in self._cluster.peer_of:
+                self._remote.checked(node)
+                return
             self._announced[node] = 0
             self._await([name for name in self._replica.unconfirmed_by if name != node])
             self._schedule()
@@ -94,7 +122,13 @@ class Continuity(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when the next announcement is due."""
-        return self._announce_at
+        if self._announce_at is not None or self._run is None:
+            return self._announce_at
+        return self._remote.next_timer()
+
+    def decide(self) -> None:
+        """End the wait after a reboot, if it is time; called before the node may count."""
+        self._reboot.decide(self._commits > 0 and self._step.now.monotonic_s >= self._wait_ends_s)
 
     def run_due(self) -> None:
         """Add the position to the step's commit, and announce it if that is due; no write may follow."""
@@ -114,10 +148,14 @@ class Continuity(Scheduled):
             self._announce(len(self._cluster.alive))
         elif self._announce_at is not None and self._step.now.monotonic_s >= self._announce_at:
             self._announce(FANOUT)
+        self._remote.announce(self._position)
         # These rows advance no position, or two idle nodes would keep each other writing.
         while self._received:
             node, position = self._received.popitem()
+            if node in self._cluster.peer_of:
+                position = positions.with_latest(self._store.get(rows.position_row(node)) or b"", position)
             self._store.put(rows.position_row(node), position)
+            self._firsthand.add(node)
         if replica.unconfirmed_by and self._epoch != self._cluster.epoch:
             self._epoch = self._cluster.epoch
             remaining = self._peers()

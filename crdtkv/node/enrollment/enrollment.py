@@ -42,7 +42,8 @@ from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.ring.changes import not_ready
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.node_messages import PositionNotice, PositionRemembered
+from crdtkv.wire.messages import Message
+from crdtkv.wire.node_messages import PositionNotice, PositionRemembered, RootsReply
 
 PROPOSE_EVERY_S = 1.0
 HEARSAY_S = 2.0
@@ -138,6 +139,13 @@ class Enrollment(Scheduled):
         self._continuity.received(node, message)
         self.follow_incarnation()
 
+    def received(self, node: str, message: Message) -> bool:
+        """Handle a message from another data center, as `position_received`; return False if it is for another part."""
+        if isinstance(message, PositionNotice | PositionRemembered):
+            self.position_received(node, message)
+            return True
+        return isinstance(message, RootsReply) and self.lost.answered(message)
+
     def position_recorded(self, position: bytes) -> None:
         """Check the position that the topology bucket has of this disk, in the same way."""
         self._continuity.check("the topology bucket", position)
@@ -166,6 +174,7 @@ class Enrollment(Scheduled):
     def run_due(self) -> None:
         """Follow the document, and propose a change if one is due; called at the end of every step."""
         now_s = self._step.now.monotonic_s
+        self._continuity.decide()
         if self._waits_until is not None and now_s >= self._waits_until:
             self._waits_until = None
         if self._epoch != self._cluster.epoch:

@@ -6,6 +6,8 @@ stream has acknowledged, and up to when these messages have all writes. The node
 
 The numbers form a *chain*, which survives restarts. A new chain begins whenever a write may be missing from the stream,
 or misdated: after a power loss, a new incarnation, a restore, an overflow of the outbox, or a jump of the agreed time.
+A disk that was rolled back with all its witnesses would continue its chain. So a report also lists the last processes
+that have reported from this disk, and the archiver notes a loss if the one that it heard last is not among them.
 
 The actions of a `BackupRequest` are `follow`, named `ARCHIVE/TIME` with the latest time that can be recovered, and
 `unfollow`, named `ARCHIVE`.
@@ -34,6 +36,7 @@ ACTIONS: Final = ("follow", "unfollow")
 ARCHIVES_MAX: Final = 32
 #: An archiver takes a message for lost if it has failed before the last so many.
 FAILURES_MAX: Final = 128
+RUNS_MAX: Final = 32
 JUMP_MS: Final = 1000
 #: Archives at different destinations share a name, so none can be ended until all archivers were silent for so long.
 FOLLOWED_S: Final = 5.0
@@ -91,6 +94,8 @@ class ArchiveFeed:
             receiver: _Subject(one["last"], [*one["failed"], *one["open"]][-FAILURES_MAX:])
             for receiver, one in stored.get("subjects", {}).items()
         }
+        self._runs: list[int] = stored.get("runs", [])
+        self._has_reported = False
         #: Whether the chain has all writes of this process.
         self._is_whole = False
         self._offset_ms: int | None = None
@@ -134,12 +139,14 @@ class ArchiveFeed:
             self._outbox.set_archived(True)
             self._begin_chain()
             self._is_whole = not self._outbox.has_recorded
+        if not self._has_reported and self._cluster.features.rollbacks:
+            self._has_reported, self._runs = True, [*self._runs, 1 + self._random.getrandbits(52)][-RUNS_MAX:]
         self._save()
         return json.dumps(self._report()).encode()
 
     def publishing(self, first: int, receivers: Sequence[str], outbox_seqs: list[int]) -> list[str]:
         """Return the marks for the messages of a batch, whose publishes are numbered from `first`."""
-        if self._cluster.is_quarantined:
+        if self._cluster.is_quarantined and not self._is_listed:
             self._begin_chain()  # an old copy of a disk may have keys whose tombstones are gone
         batch, (read_ms, published_ms) = _Batch(outbox_seqs, len(receivers)), self._times()
         marks: list[str] = []
@@ -162,6 +169,12 @@ class ArchiveFeed:
         if self._archives and not batch.messages:
             self._outbox.archived(batch.outbox_seqs)
         self._save()
+
+    @property
+    def _is_listed(self) -> bool:
+        """Whether the topology document names this disk, so that a quarantine is only a wait for witnesses."""
+        mine = self._cluster.ring.topology.node(self._cluster.node)
+        return mine is not None and mine.incarnation == f"{self._replica.incarnation:016x}"
 
     def _times(self) -> tuple[int, int]:
         """Return the times of a `Mark`, after beginning a new chain if this one cannot continue."""
@@ -186,6 +199,7 @@ class ArchiveFeed:
             "datacenter": cluster.datacenter,
             "disks": [node.incarnation for node in topology.nodes if node.incarnation],
             "chain": self._chain,
+            "runs": self._runs,
             "is_whole": self._is_whole,
             "subjects": self._numbers(),
             "now_ms": now_ms,
@@ -214,4 +228,6 @@ class ArchiveFeed:
 
     def _save(self) -> None:
         chain = {"chain": self._chain, "incarnation": self._incarnation, "subjects": self._numbers()}
+        if self._runs:
+            chain["runs"] = self._runs
         self._store.put(rows.ARCHIVE_FEED, json.dumps({"archives": self._archives, **chain}).encode())

@@ -23,7 +23,7 @@ when the node there falls silent, and its client retries it.
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from crdtkv.crdt.registry import REPEATABLE
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, StaleReplica, Unavailable, WriteTimeout
@@ -78,6 +78,8 @@ class RemoteForwarding(Call):
 
     It is a call in flight itself while requests wait for a node that answers.
     """
+
+    is_endless: ClassVar[bool] = True
 
     def __init__(self, kernel: Kernel, bus: BusLink, operations: Operations) -> None:
         super().__init__(kernel)

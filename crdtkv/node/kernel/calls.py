@@ -49,6 +49,8 @@ class Call(ABC):
     is_background: ClassVar[bool] = False
     #: Whether several requests share the call until something happens to one of them alone.
     is_shared: ClassVar[bool] = False
+    #: Whether later requests keep it in flight, so that nothing may wait for its end.
+    is_endless: ClassVar[bool] = False
 
     def __init__(self, kernel: "Kernel") -> None:
         self._cluster = kernel.cluster
@@ -142,7 +144,7 @@ class CallTable:
 
     def has_any_until(self, number: int) -> bool:
         """Return whether a call with at most this number is in flight."""
-        return min(self._calls, default=number + 1) <= number
+        return any(one <= number and not call.is_endless for one, call in self._calls.items())
 
     def add(self, call: Call) -> int:
         """Add a call and return its number."""

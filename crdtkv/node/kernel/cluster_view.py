@@ -433,6 +433,8 @@ class ClusterView(ShardMap):
         self._answers_alone: dict[int, bool] = {}
         #: The nodes with so many requests that background work would slow them down.
         self.busy: frozenset[str] = frozenset()
+        #: The nodes that must not fill this one, because their disks may be old copies (`tombstone_gc.old_copy`).
+        self.distrusted: frozenset[str] = frozenset()
         #: Whether this node has requests of clients. Unlike `busy`, this does not count the writes of upkeep.
         self.has_clients = False
         #: By node, in seconds: a lower bound of how far its monotonic clock is ahead of this node's.

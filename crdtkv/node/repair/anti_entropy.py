@@ -162,7 +162,9 @@ class AntiEntropy(Scheduled):
         if now_s >= self.builder.due_at:
             self.builder.build()
         is_due = now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging
-        if is_due and not self._copy(now_s):
+        if is_due and not self._cluster.alive.isdisjoint(self._cluster.distrusted):
+            self._exchange_at = now_s + self._idle_s
+        elif is_due and not self._copy(now_s):
             self._begin_exchange(now_s)
         self._comparison.queue.end_step()
 

@@ -24,7 +24,7 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.cutoffs import COVER
-from crdtkv.crdt.deltas import CLEAR
+from crdtkv.crdt.deltas import CLEAR, OF_NODES
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.intents import WITH_INTENT, with_intent
 from crdtkv.crdt.map import Map
@@ -107,6 +107,8 @@ class Replica:
         #: The peers that must confirm this disk before it writes a bounded counter, and whether this step wrote one.
         self.unconfirmed_by: list[str] = []
         self.has_used_rights = False
+        #: Whether this disk may yet turn out to be an old copy.
+        self.notes_written = False
 
     @property
     def actor(self) -> Actor:
@@ -231,7 +233,9 @@ class Replica:
         seen: CausalContext | None,
         ttl_ms: int,
     ) -> None:
-        """Report an operation to the observer, if there is one."""
+        """Note an operation, and report it to the observer, if there is one."""
+        if self.notes_written and operation not in OF_NODES:
+            self.note_written(key)
         if self.observer is not None:
             made = MadeOperation(event, self.expiry_now, stored, operation, arguments, seen, ttl_ms)
             self.observer.made(key, made)
@@ -479,6 +483,11 @@ class Replica:
     def send_elsewhere(self, key: PlacedKey) -> None:
         """Put a key into the outbox, in the same commit as its write."""
         self._outbox.record(key.storage_key, self._step.now.monotonic_s)
+
+    def note_written(self, key: PlacedKey) -> None:
+        """Protect a client's write from `tombstone_gc.discarding`, in the store's current batch."""
+        if self.notes_written:
+            self._store.put(rows.written_row(key.storage_key), self._step.now.wall_ms.to_bytes(8, "big"))
 
     def note_unsent(self) -> None:
         """Note that a change is acknowledged, or may be, although it is in no outbox."""

@@ -19,6 +19,9 @@ apart from those in backups of other copies of its directory. So a key that has 
 which every later start continues. Only its dots can stand for different writes in two copies, and its name tells a
 restore so (`backup.later_writes`).
 
+A reboot of a whole data center may hide a rollback (`enrollment.reboot`). The node then takes a new actor as well, but
+once the others have confirmed its disk, it continues the earlier ones in keys that have `REBOOT_ACTORS_MAX`.
+
 The dots of a tentative write reach other replicas before this store. While its key is `reserved`, they are no sign of
 lost data, and any other operation of this node on the key takes a new actor.
 
@@ -35,6 +38,8 @@ from crdtkv.storage.store import Store, scan_all
 
 #: With so many actors and a shared one, a counter is still a small entry.
 SOLE_ACTORS_MAX: Final = 8
+#: The actors of all nodes count.
+REBOOT_ACTORS_MAX: Final = 8
 
 
 class WriteActor:
@@ -50,6 +55,9 @@ class WriteActor:
         #: The first renewal whose actor may be continued; for some keys a later one.
         self._continued_from = 0
         self._from: dict[bytes, int] = {}
+        #: The first renewal since a reboot that may have been a rollback, and whether that is still unconfirmed.
+        self._rebooted_from = 0
+        self.is_in_doubt = False
         #: By storage key: the actor of tentative writes (`open_offers`).
         self.reserved: dict[bytes, Actor] = {}
         #: Whether the cluster is known to have no other node, and its version has shared actors.
@@ -61,6 +69,7 @@ class WriteActor:
             self.renewed_ms = int.from_bytes(value[16:24], "big")
             # Earlier versions did not note the keys that must not be continued.
             self._continued_from = int.from_bytes(value[24:32], "big") if len(value) > 24 else self._renewals
+            self._rebooted_from = int.from_bytes(value[32:40], "big")
         self.name: Actor = actor_name(node, incarnation, self._renewals)
         self._first = actor_name(node, incarnation)
         self._load()
@@ -79,13 +88,17 @@ class WriteActor:
         own = [(renewals_of(actor), actor) for actor in context.actors() if actor.startswith(self._first)]
         renewals, last = max(own, default=(-1, ""))
         if renewals >= self._from.get(storage_key, self._continued_from):
-            return last
+            return last if renewals >= self._rebooted_from or self._spares(context) else self.name
         if len(own) < SOLE_ACTORS_MAX or storage_key in self._from or not self.is_sole():
             return self.name
         if is_shared(last):
             return last
         skipped = self._continued_from - 1  # by `power_lost`; a node with peers does not continue it
         return shared_actor_name(self._node, self.incarnation, skipped) if skipped > renewals else self.name
+
+    def _spares(self, context: CausalContext) -> bool:
+        """Return whether a key is spared the new actor of a reboot."""
+        return not self.is_in_doubt and len([*context.actors()]) >= REBOOT_ACTORS_MAX
 
     def with_all_writes(self, storage_key: bytes, context: CausalContext) -> list[Actor]:
         """Return the own actors of a key of which no other node can have a later write."""
@@ -159,7 +172,7 @@ class WriteActor:
         """Write as a new incarnation from now on."""
         self._forget_all()
         self.incarnation = incarnation
-        self._renewals = self._continued_from = 0
+        self._renewals = self._continued_from = self._rebooted_from = 0
         self.renewed_ms = 0
         self.name = self._first = actor_name(self._node, incarnation)
 
@@ -168,7 +181,9 @@ class WriteActor:
         self._renewals += 1
         self.renewed_ms = wall_ms
         self.name = actor_name(self._node, self.incarnation, self._renewals)
-        numbers = (self.incarnation, self._renewals, wall_ms, self._continued_from)
+        numbers = [self.incarnation, self._renewals, wall_ms, self._continued_from]
+        if self._rebooted_from:
+            numbers.append(self._rebooted_from)
         self._store.put(rows.ACTOR, b"".join(number.to_bytes(8, "big") for number in numbers))
 
     def power_lost(self, step: int, wall_ms: int) -> None:
@@ -179,6 +194,12 @@ class WriteActor:
         self._forget_all()  # notes of keys that may be continued from an earlier actor on
         self._renewals += step
         self._continued_from = self._renewals + 1
+        self.renew(wall_ms)
+
+    def rebooted(self, step: int, wall_ms: int) -> None:
+        """Prefer a new actor from now on, in the store's current batch; `step` is as for `power_lost`."""
+        self._renewals += step
+        self._rebooted_from = self._renewals + 1
         self.renew(wall_ms)
 
     def _give_up(self, storage_key: bytes) -> None:

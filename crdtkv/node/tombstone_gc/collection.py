@@ -139,6 +139,7 @@ class Collection(Scheduled):
         elif isinstance(request, TombstoneBatch):
             self._nodes.send(node, TombstoneVotes(request.id, [*self._parts.stability.vote(request)]))
         elif isinstance(request, TombstonesRequest):
-            self._nodes.send(node, self.hint_search.answer(request))
+            if self._old_copy.may_tell_fence:
+                self._nodes.send(node, self.hint_search.answer(request))
         else:
             self._nodes.send(node, TombstonesDropped(request.id, []))  # of an earlier release

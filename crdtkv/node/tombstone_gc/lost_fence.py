@@ -68,7 +68,7 @@ class LostFence(Scheduled):
 
     def _look(self) -> None:
         """Take the highest fence that was told, or begin at 0 if there is none."""
-        if self._old_copy.is_suspect:
+        if not self._old_copy.may_take_fence:
             return  # with a current fence, the other data centers would accept its entries
         told = [number for number in self._round.answers.values() if number is not None]
         highest = max(told, default=0)

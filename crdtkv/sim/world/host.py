@@ -147,6 +147,7 @@ class SimNode:
             is_checked=remembered is not None,
             is_replacement=self._who.is_replacement,
             run=self._random.getrandbits(64),
+            is_rebooted=check.is_rebooted(disk),
         )
         if self._who.renewed_because:
             self._note_renewal(self._who.renewed_because)
@@ -174,6 +175,10 @@ class SimNode:
         self.core = None
         self.is_paused = False
         return lost
+
+    def note_orderly_end(self) -> None:
+        """Record that the process, which has just stopped, synced everything."""
+        identity.save(self.disk.record, self._owner, replace(self._who, boot=""))
 
     def reboot(self) -> None:
         """Restart the machine, which loses the run marker."""

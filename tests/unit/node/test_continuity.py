@@ -1,5 +1,6 @@
 """Peers expose a disk that went back in time, and shards without an intact replica are not served."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -105,8 +106,11 @@ def test_the_topology_bucket_is_a_witness_when_nats_returns():
     assert cluster.standing("eu-1") == "learner"
 
 
-def test_a_snapshot_that_could_resurrect_deleted_keys_is_given_up():
+def test_a_snapshot_from_before_version_6_that_could_resurrect_deleted_keys_is_given_up():
     cluster, snapshot = after_a_snapshot()
+    cluster.topology = replace(cluster.topology, cluster_version=5)
+    snapshot.delete(rows.WHOLE_COPIES)
+    snapshot.commit()
     cluster.run(GRACE_S)
     cluster.stop("eu-2")
     for _ in range(2):  # a run without witnesses must not make it look recent

@@ -3,6 +3,7 @@
 import pytest
 
 from crdtkv.node.kernel.events import PeerUp
+from crdtkv.storage import rows
 from crdtkv.storage.identity import Identity, is_fenced
 
 from .one_node import OneNode
@@ -18,7 +19,8 @@ def test_a_loss_that_a_scheduled_part_finds_quarantines_the_node():
     assert parts.enrollment.state == "quarantined"
 
 
-def test_a_copy_from_the_first_moments_of_a_store_is_set_aside_after_the_grace():
+def test_a_copy_from_the_first_moments_of_a_store_before_version_6_is_set_aside_after_the_grace():
     node = OneNode()
+    node.store.delete(rows.WHOLE_COPIES)
     restored, now_ms = Identity(2, 2, "it is an older copy", True, ""), node.core.parts.kernel.step.now.wall_ms
     assert [is_fenced(restored, node.store, now_ms + later_ms, 900) for later_ms in (0, 900_000)] == [False, True]
