@@ -33,6 +33,7 @@ from .planted_in_retries import (
     session_that_forgets_its_writes,
 )
 from .planted_in_ring import BUGS_OF_THE_RING, CLASSES_OF_THE_RING
+from .planted_in_rollbacks import BUGS_OF_ROLLBACKS, CLASSES_OF_ROLLBACKS
 from .planted_in_scans import BUGS_OF_SCANS, CLASSES_OF_SCANS
 from .planted_in_shared_writes import BUGS_OF_SHARED_WRITES, CLASSES_OF_SHARED_WRITES
 from .planted_in_trees import BUGS_OF_TREES
@@ -55,6 +56,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_CONDITIONS,
     **BUGS_OF_GUARDS,
     **BUGS_OF_HORIZONS,
+    **BUGS_OF_ROLLBACKS,
     **BUGS_OF_MIXED_RUNS,
     **BUGS_OF_APPLYING,
     **BUGS_OF_BUCKETS,
@@ -85,6 +87,7 @@ CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_CONDITIONS,
     **CLASSES_OF_GUARDS,
     **CLASSES_OF_HORIZONS,
+    **CLASSES_OF_ROLLBACKS,
     **CLASSES_OF_MIXED_RUNS,
     **CLASSES_OF_DATACENTERS,
     **CLASSES_OF_PLACEMENT,

@@ -14,24 +14,28 @@ from crdtkv.sim.plan.incidents import (
     DATACENTER_ADDED,
     DATACENTER_LOST,
     DATACENTER_REMOVED,
+    DATACENTER_ROLLED_BACK,
     FOR_GOOD,
     NODE_LOST,
     NODE_REMOVED,
+    ONE_EMPTY,
     REPLACED,
     RESTORING,
+    STOPPED,
     UPGRADED,
     WITH_IDENTITIES,
     Incident,
 )
 from crdtkv.sim.plan.plan import Plan
-from crdtkv.sim.plan.switches import MIXED, OPERATIONS, SOLE, pairs_of
+from crdtkv.sim.plan.switches import MIXED, OPERATIONS, ROLLBACK, SOLE, pairs_of
 from crdtkv.sim.plan.uses import GROWING, LOCK, LONG_MS, VALUE
 from crdtkv.sim.runs.run import Run
 from crdtkv.sim.runs.runner import run_plan
 
 from . import planted_in_mixed_runs as planted
 from .planted_in_datacenters import removal_that_does_not_wait, writes_before_a_data_center_is_added
-from .scripts import call, mixed
+from .planted_in_rollbacks import empty_disk_filled_by_a_suspect, rollback_taken_for_a_reboot
+from .scripts import call, mixed, script
 
 
 def lock(at_s, user):
@@ -40,7 +44,7 @@ def lock(at_s, user):
 
 def test_every_switch_is_on_in_some_plans_and_off_in_others():
     switches = [set(Plan.draw(seed, "mixed").switches) for seed in range(60)]
-    assert set.union(*switches) == {*MIXED, SOLE, BIG}
+    assert set.union(*switches) == {*MIXED, ROLLBACK, SOLE, BIG}
     assert not set.intersection(*switches)
 
 
@@ -153,7 +157,24 @@ LOST_WITH_ITS_BUCKET = mixed(
     datacenters=2,
     nodes=1,
 )
+ROLLED_BACK = script(
+    *[call(at_s, "put", f"at {at_s}") for at_s in (0.0, 2.0, 6.0)],
+    Incident(1.0, DATACENTER_ROLLED_BACK, "eu", STOPPED, 2.0, 6.0),
+    datacenters=2,
+    nodes=1,
+)
+ROLLED_BACK_PAST_A_COLLECTION = script(
+    call(0.0, "put", "old"),
+    Incident(1.0, DATACENTER_ROLLED_BACK, "eu", ONE_EMPTY, 60.0, 6.0),
+    call(2.0, "delete"),
+    call(68.0, "get", key="other"),
+    datacenters=2,
+    nodes=2,
+    gc_grace_s=9.0,
+)
 DETECTED = [
+    (empty_disk_filled_by_a_suspect, ROLLED_BACK_PAST_A_COLLECTION, "no-resurrection"),
+    (rollback_taken_for_a_reboot, ROLLED_BACK, "unique-dots"),
     (planted.lost_bucket_served_empty, LOST_WITH_ITS_BUCKET, "restore"),
     (planted.wait_that_outlasts_the_fill, LOST_WITH_ITS_BUCKET, "convergence"),
     (planted.archive_that_ignores_delays, ARCHIVED_THROUGH_AN_OUTAGE, "archive"),

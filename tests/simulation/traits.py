@@ -2,6 +2,7 @@
 
 from functools import cache
 
+from crdtkv.sim.plan.incidents import ONE_EMPTY, STOPPED
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.shape import NO_COMPARISONS_S, Shape, Weather
 from crdtkv.sim.plan.workload import GEO_LEVELS
@@ -54,6 +55,8 @@ def _traits_of(plan):
         "whole entries": shape.whole_entry_bytes > 0,
         "fair weather": weather == Weather(),
         "long pause": any(one.kind == "pause" and 1 < one.for_s < plan.seconds - one.at_s for one in plan.incidents),
+        "clean snapshots, cut off": any(STOPPED in one.other and one.strength for one in plan.incidents),
+        "empty disk, cut off": any(ONE_EMPTY in one.other and one.strength for one in plan.incidents),
         "large batches": shape.batch_max > 3,
         "restores": shape.restore_share > 0.1,
         "roomy": shape.calls_in_flight_max > 100,

@@ -11,7 +11,7 @@ from functools import partial
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import AMPLE, SCARCE, DiskSpace
 from crdtkv.sim.actors.operator import Operator
-from crdtkv.sim.plan.incidents import ABORTED, ASLEEP, FOR_GOOD, REPLACED, WITH_IDENTITIES, Incident
+from crdtkv.sim.plan.incidents import ABORTED, ASLEEP, FOR_GOOD, ONE_EMPTY, REPLACED, STOPPED, WITH_IDENTITIES, Incident
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stream import Stream
@@ -23,6 +23,8 @@ from crdtkv.wire.messages import SpreadReads
 
 #: From the simulated present beyond 1970 or 2100.
 _JUMP_S = 2.4e9
+#: How long a rollback takes. No exchange with another data center outlasts it, as none survives a real one.
+_BOOT_S = 0.5
 
 
 class Chaos:
@@ -117,6 +119,12 @@ class Chaos:
             node.disk.sync()
         self._kill(incident)
 
+    def _reboot(self, incident: Incident) -> None:
+        node = self._node(incident)
+        self._world.shut_down(node)
+        node.reboot()
+        self._until(incident, lambda: self._world.start(node))
+
     def _rolling_restart(self, incident: Incident) -> None:
         """Restart all nodes of a data center, one after the other."""
         nodes = [node for node in self._world.nodes.values() if node.place.datacenter == incident.target]
@@ -207,6 +215,31 @@ class Chaos:
             lost = [name for name, node in self._world.nodes.items() if node.place.datacenter == incident.target]
             self._world.departing.update(lost)  # or an earlier procedure would wait for them
             self._procedures.begin(self._procedures.remove_at_once(incident.target))
+
+    def _datacenter_rolled_back(self, incident: Incident) -> None:
+        world, here = self._world, incident.target
+        nodes = [node for node in world.nodes.values() if node.place.datacenter == here]
+        stopped = [node for node in nodes if node.is_up and STOPPED in incident.other]
+        for node in stopped:
+            world.shut_down(node)
+        put_back = world.snapshot_datacenter(here)
+        for node in stopped:
+            world.start(node)
+
+        def roll_back() -> None:
+            put_back()
+            world.note(f"{here} is rolled back")
+            for peer in world.config.peers_of(here) if incident.strength else ():
+                for ends in ((here, peer), (peer, here)):
+                    self._bus_cut(Incident(0.0, "bus_cut", *ends, incident.strength))
+            for node in nodes:
+                if node is nodes[-1] and ONE_EMPTY in incident.other:
+                    node.disk.wipe(with_record=True)
+                else:
+                    world.observer.rolled_back(node)
+                self._until(replace(incident, for_s=_BOOT_S), partial(world.start, node))
+
+        self._until(incident, roll_back)
 
     def _stop_to_restore(self, node: SimNode, incident: Incident) -> None:
         """End a process before a backup is restored; the machine boots, too, or runs on."""

@@ -66,6 +66,7 @@ class Collecting(Monitor):
         self._cleaned: dict[str, set[bytes]] = {}
         #: By node and key: the agreed time at which it last replaced an entry with cutoffs.
         self._had_cutoffs_ms: dict[tuple[str, Key], int] = {}
+        self.excuses: Callable[[NodeView, Key], bool] = lambda _node, _key: False
         self._forgetful: set[str] = set()
         #: The operations that nodes of a draining data center have made by themselves.
         self._late_upkeep: set[tuple[Key, Dot]] = set()
@@ -195,7 +196,7 @@ class Collecting(Monitor):
                 self._note_arrival(node, key)
                 if node.core is not None and (before := node.disk.visible(row)) and parse(before).has_cutoffs:
                     self._had_cutoffs_ms[node.place.node, key] = node.core.parts.kernel.step.now.wall_ms
-                if self._collected:
+                if self._collected and not self.excuses(node, key):
                     self._stored(node, key, parse(value))
 
     def _deleted(self, node: NodeView, key: Key) -> None:

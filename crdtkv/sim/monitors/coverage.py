@@ -69,6 +69,8 @@ REQUIRED: Mapping[str, str] = {
     "comparisons_marked": "a data center might lack entries, and was marked for a comparison",
     "comparisons_done": "a comparison with another data center was complete, and its result was checked on the disks",
     "incarnations_new_at_start": "a start found a disk that had lost data, and took a new incarnation",
+    "datacenters_rolled_back": "all disks of a data center, and its NATS, went back to snapshots",
+    "old_entries_discarded": "a restored disk dropped an entry from before the horizon of its bucket",
     "commits_lost_in_a_power_loss": "a power loss took commits that were not synced",
     "disk_read_waits": "a message waited while its entries were read in the background",
     "disk_write_waits": "a write waited for a stalled store",

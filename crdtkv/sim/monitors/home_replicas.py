@@ -71,6 +71,11 @@ class HomeReplicas(Monitor):
         """Return to the ring of the configuration."""
         self._follow(self._world.config.first_topology(datacenter))
 
+    def rolled_back(self, node: NodeView) -> None:
+        """Return to the ring of a snapshot."""
+        if document := node.disk.durable(rows.TOPOLOGY):
+            self._follow(topology_in(document))
+
     # By the document of one node.
 
     def holding(self, topology: Topology, bucket: str) -> Holding:

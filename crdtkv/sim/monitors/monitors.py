@@ -25,6 +25,7 @@ from crdtkv.sim.monitors.refusing import Refusing
 from crdtkv.sim.monitors.releasing import Releasing
 from crdtkv.sim.monitors.removals import Removals
 from crdtkv.sim.monitors.retrying import Retrying
+from crdtkv.sim.monitors.rollbacks import Rollbacks
 from crdtkv.sim.monitors.step_invariants import StepInvariants
 from crdtkv.sim.monitors.stream_acks import StreamAcks
 from crdtkv.sim.monitors.superseding import Superseding
@@ -43,6 +44,8 @@ class Monitors(WorldObserver):
         homes = self.homes = HomeReplicas(world)
         self.bucket = ChangingBucket(world)
         self.collecting = Collecting(world, homes)
+        rollbacks = Rollbacks(world, homes)
+        self.collecting.excuses = rollbacks.excuses
         self.retrying = Retrying(world)
         self.operation_log = OperationLog(world, self.collecting)
         self.watch = WatchMonitor(world, homes, self.collecting)
@@ -53,6 +56,7 @@ class Monitors(WorldObserver):
             homes,
             *([self.bucket, Refusing(world)] if world.plan.shape.users else []),
             self.collecting,
+            rollbacks,
             StepInvariants(world, homes, self.collecting),
             StreamAcks(world, homes, self.collecting),
             DurabilityMonitor(world, homes, self.collecting),
@@ -83,6 +87,11 @@ class Monitors(WorldObserver):
         """See `WorldObserver.lost_datacenter`."""
         for monitor in self._of_event["lost_datacenter"]:
             monitor.lost_datacenter(datacenter)
+
+    def rolled_back(self, node: NodeView) -> None:
+        """See `WorldObserver.rolled_back`."""
+        for monitor in self._of_event["rolled_back"]:
+            monitor.rolled_back(node)
 
     def stopping(self, node: NodeView) -> None:
         """See `WorldObserver.stopping`."""

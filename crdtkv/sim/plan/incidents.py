@@ -75,6 +75,11 @@ ASLEEP = "asleep"
 DATACENTER_LOST = "datacenter_lost"
 #: As the `other` of that loss: the identity files are lost too.
 WITH_IDENTITIES = "with identities"
+#: All disks of a data center and of its NATS are copied, and put back when the incident ends. It is then cut off for
+#: `strength` seconds. `other` may name these: the nodes were stopped for the copy; the last one gets an empty disk.
+DATACENTER_ROLLED_BACK, STOPPED, ONE_EMPTY = "datacenter_rolled_back", "stopped", "one empty"
+#: A node shuts down in order, and its machine restarts.
+REBOOT = "reboot"
 #: A disk is below its floor, and takes removals; the more `strength`, the less is left of its reserve.
 DISK_LOW = "disk_low"
 #: All messages of a stream age out, or an operator erases them.
@@ -95,6 +100,8 @@ RARE = (
     NODE_LOST,
     UPGRADED,
     RESTORING,
+    DATACENTER_ROLLED_BACK,
+    REBOOT,
 )
 
 DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "restored_snapshot", "unreadable_disk"))

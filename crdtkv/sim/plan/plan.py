@@ -25,6 +25,7 @@ from crdtkv.sim.plan.incidents import (
     DATACENTER_ADDED,
     DATACENTER_LOST,
     DATACENTER_REMOVED,
+    DATACENTER_ROLLED_BACK,
     HOT_KEYS,
     KINDS,
     NODE_LOST,
@@ -90,8 +91,8 @@ class Plan:
     @property
     def lost_disks(self) -> int:
         """How often a disk loses synced data; a data center counts as two, because it takes a majority."""
-        single = DATA_LOSSES | {NODE_LOST}
-        return sum((one.kind in single) + 2 * (one.kind == DATACENTER_LOST) for one in self.incidents)
+        single, whole = DATA_LOSSES | {NODE_LOST}, (DATACENTER_LOST, DATACENTER_ROLLED_BACK)
+        return sum((one.kind in single) + 2 * (one.kind in whole) for one in self.incidents)
 
     @property
     def awaits_restore(self) -> bool:
@@ -278,6 +279,8 @@ def _collecting(plan: Plan) -> Plan:
         return plan
     is_alone = plan.shape.datacenters == 1
     middle_s, pause_s = plan.seconds / 2, random.uniform(18, 30) if is_alone else random.uniform(38, 48)
+    if any(one.kind == DATACENTER_ROLLED_BACK for one in plan.incidents):
+        pause_s += 20  # so that the collection is over by the rollback
 
     def later(at_s: float) -> float:
         return at_s if at_s < middle_s else round(at_s + pause_s, 4)

@@ -3,7 +3,17 @@
 from collections.abc import Iterable
 from random import Random
 
-from crdtkv.sim.plan.incidents import AGAIN, DATACENTER_ADDED, HOT_KEYS, REWEIGHED, RING_ABORTED, Incident
+from crdtkv.sim.plan.incidents import (
+    AGAIN,
+    DATACENTER_ADDED,
+    DATACENTER_ROLLED_BACK,
+    HOT_KEYS,
+    ONE_EMPTY,
+    REWEIGHED,
+    RING_ABORTED,
+    STOPPED,
+    Incident,
+)
 from crdtkv.sim.plan.shape import Shape
 
 
@@ -25,6 +35,16 @@ def forgetful_streams(random: Random, _: Shape, datacenters: tuple[str, ...], se
 def one_is_added(random: Random, _: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
     """Let the last data center be added to the others, at any time; in half of the runs they have removed it before."""
     yield Incident(round(random.uniform(0, seconds), 4), DATACENTER_ADDED, datacenters[-1], random.choice(("", AGAIN)))
+
+
+def one_is_rolled_back(
+    random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float, collects: bool
+) -> Iterable[Incident]:
+    """Let a data center lose a part of the run; if that `collects`, half of it, which grows to span a collection."""
+    traits = [STOPPED] * (random.random() < 0.6) + [ONE_EMPTY] * (shape.nodes > 1 and random.random() < 0.4)
+    at_s, cut_s = round(random.uniform(0.1, 0.4) * seconds, 4), random.choice((0.0, 3.0, 6.0))
+    for_s = seconds / (2 if collects else 5)
+    yield Incident(at_s, DATACENTER_ROLLED_BACK, random.choice(datacenters), ", ".join(traits), for_s, cut_s)
 
 
 def addition_is_set_back(

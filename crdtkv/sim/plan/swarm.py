@@ -18,6 +18,7 @@ from crdtkv.sim.plan.incidents import (
     KINDS,
     NODE_LOST,
     NODE_REMOVED,
+    REBOOT,
     REPLACED,
     RESTORING,
     STREAM_AGED,
@@ -27,7 +28,7 @@ from crdtkv.sim.plan.incidents import (
     draw_focused,
 )
 from crdtkv.sim.plan.shape import COMPARES_S, Shape, Weather
-from crdtkv.sim.plan.switches import CHANGES, GEO, SOLE
+from crdtkv.sim.plan.switches import CHANGES, GEO, ROLLBACK, SOLE
 
 _KINDS = {
     "processes": ("kill", "power_loss", "restart", "pause", "rolling_restart"),
@@ -105,6 +106,10 @@ def incidents(
     if "links" in on and neighbors and {"weather", "collection"}.isdisjoint(on):
         # On a network that is otherwise fast, a message may take two seconds, in which many later calls end.
         drawn.append(Incident(0.0, "slow_link", sick, neighbors[0], seconds, 30.0))
+    drawn = [replace(one, kind=REBOOT) if one.kind == "restart" and one.strength > 0.5 else one for one in drawn]
+    if ROLLBACK in on:
+        drawn = [one for one in drawn if one.kind not in DATA_LOSSES]
+        drawn += storylines.one_is_rolled_back(*where, collects="collection" in on)
     if "datacenter loss" in on:
         # Only the topology bucket shows that a directory is a copy.
         drawn = [replace(one, kind="rollback") if one.kind == "restored_copy" else one for one in drawn]
@@ -137,7 +142,7 @@ def _with_procedures(
         targets[NODE_LOST if is_lost else NODE_REMOVED] = f"{datacenters[0]}-{random.randint(1, shape.nodes)}"
         drawn = [one for one in drawn if one.kind not in DATA_LOSSES]
     drawn = drawn + [Incident(round(random.uniform(0, seconds / 2), 4), *named) for named in targets.items()]
-    if "restore" in on:
+    if "restore" in on and ROLLBACK not in on:  # a snapshot would bring back the wait, which nobody ends again
         drawn.append(Incident(round(copy(random).uniform(0, seconds), 4), RESTORING, datacenters[0], "", 1.0))
     variants = {DATACENTER_REMOVED: (ABORTED, 0.15), NODE_LOST: (REPLACED, 0.5)}
     if {"datacenter added", "upgrade", "disk loss"}.isdisjoint(on):

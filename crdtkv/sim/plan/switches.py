@@ -60,8 +60,11 @@ MIXED: Odds = {**OPERATIONS, **CHANGES, **FAULTS, "archive": 0.4, "backlogs": 0.
 OPTIONS = {"move": "datacenters", "factor": "replication_factor", "decider": "conditional_datacenter"}
 #: These count as tested whenever they are on; the others only if they have succeeded.
 ALWAYS_IN_EFFECT = frozenset(("sessions", "watch", "restore", "archive", "backlogs", "cancels", "races", *FAULTS))
+#: Rolls a data center back to snapshots; on in this share of the `MIXED` runs in which no machine comes or goes.
+ROLLBACK, ROLLBACK_SHARE = "datacenter rollback", 0.2
+_OF_MACHINES = frozenset(("datacenter loss", "datacenter added", "datacenter removed", "node removed", "upgrade"))
 #: These need several data centers.
-GEO = frozenset(("move", "decider", "streams", "datacenter loss", "datacenter added", "datacenter removed"))
+GEO = frozenset(("move", "decider", "streams", "datacenter loss", "datacenter added", "datacenter removed", ROLLBACK))
 #: Makes the cluster one node, which sleeps and restarts; on in this share of the `MIXED` runs without a `GEO` switch.
 SOLE, SOLE_SHARE = "sole node", 0.15
 
@@ -80,5 +83,7 @@ def pairs_of(names: Iterable[str]) -> list[str]:
 def draw_switches(random: Random, odds: Odds) -> tuple[str, ...]:
     """Return the switches that are on."""
     on = tuple(name for name, chance in odds.items() if random.random() < chance)
+    if odds is MIXED and _OF_MACHINES.isdisjoint(on) and Random(copy(random).random()).random() < ROLLBACK_SHARE:
+        return (*on, ROLLBACK)
     is_sole = odds is MIXED and GEO.isdisjoint(on) and copy(random).random() > 1 - SOLE_SHARE  # later draws stay
     return (*on, SOLE) if is_sole else on

@@ -1,5 +1,7 @@
 """A simulated topology bucket: one document with compare-and-set by revision, which can be wiped or set back."""
 
+from collections.abc import Callable
+
 from crdtkv.ring.topology import Topology
 
 
@@ -35,6 +37,16 @@ class TopologyBucket:
     def note_start(self, node: str, starts: int) -> None:
         """Note the number of a node's start."""
         self._starts[node] = max(self.starts_of(node), starts)
+
+    def snapshot(self) -> Callable[[], None]:
+        """Copy the content; return a function that puts it back, once."""
+        kept = [*self._versions], dict(self._starts), dict(self.positions)
+
+        def restore() -> None:
+            self.wipe()
+            self._versions, self._starts, self.positions = kept
+
+        return restore
 
     def wipe(self) -> None:
         """Lose the document."""

@@ -28,6 +28,9 @@ class WorldObserver:
     def lost_datacenter(self, datacenter: str) -> None:
         """Handle that a data center has lost all its disks, and begins anew from its configuration."""
 
+    def rolled_back(self, node: NodeView) -> None:
+        """Note that a node has a snapshot again, like the rest of its data center and its NATS."""
+
     def stopping(self, node: NodeView) -> None:
         """Handle that a process is about to end; its core is still there."""
 

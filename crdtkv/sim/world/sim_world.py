@@ -183,6 +183,28 @@ class SimWorld(Environment):
         for other in self.neighbors(node):
             self.update_link(node, other)
 
+    def shut_down(self, node: SimNode) -> None:
+        """End a process in order, so that a reboot is no power loss."""
+        if node.is_up:
+            self.stop(node)
+            node.note_orderly_end()
+
+    def snapshot_datacenter(self, datacenter: str) -> Callable[[], None]:
+        """Copy the disks of its nodes and NATS; return a function that puts them back, and leaves the nodes down."""
+        disks = [(node, node.disk.snapshot()) for node in self.nodes.values() if node.place.datacenter == datacenter]
+        of_nats = self.nats.streams[datacenter].snapshot(), self.nats.buckets[datacenter].snapshot()
+
+        def roll_back() -> None:
+            for node, put_back in disks:
+                self.stop(node)
+                node.reboot()
+                put_back()
+            for put_back in of_nats:
+                put_back()
+            self.count("datacenters_rolled_back")
+
+        return roll_back
+
     def retire(self, node: SimNode) -> None:
         """Discard the machine of a node, with its disk."""
         self._retired.add(node.place.node)

@@ -9,6 +9,7 @@ moves it back as soon as it starts.
 
 from collections import deque
 from collections.abc import Callable
+from copy import deepcopy
 from random import Random
 
 from crdtkv.sim.world.scheduler import Scheduler
@@ -106,6 +107,16 @@ class Stream:
         for datacenter, consumer in self.consumers.items():
             for sequence in list(consumer.unacked):
                 self.redeliver(datacenter, sequence)
+
+    def snapshot(self) -> Callable[[], None]:
+        """Copy the messages and consumers; return a function that puts them back, once."""
+        kept = deepcopy((self._sequence, self._messages, self._receivers, self._unarchived, self.consumers))
+
+        def restore() -> None:
+            self._sequence, self._messages, self._receivers, self._unarchived, self.consumers = kept
+            self.redeliver_all()
+
+        return restore
 
     def wipe(self) -> None:
         """Lose all messages and consumers; sequence numbers start at 1 again."""
