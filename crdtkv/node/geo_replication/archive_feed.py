@@ -8,6 +8,7 @@ The numbers form a *chain*, which survives restarts. A new chain begins whenever
 or misdated: after a power loss, a new incarnation, a restore, an overflow of the outbox, or a jump of the agreed time.
 A disk that was rolled back with all its witnesses would continue its chain. So a report also lists the last processes
 that have reported from this disk, and the archiver notes a loss if the one that it heard last is not among them.
+It may have missed that process, so a node in doubt (`enrollment.reboot`) claims to have published nothing.
 
 The actions of a `BackupRequest` are `follow`, named `ARCHIVE/TIME` with the latest time that can be recovered, and
 `unfollow`, named `ARCHIVE`.
@@ -37,6 +38,8 @@ ARCHIVES_MAX: Final = 32
 #: An archiver takes a message for lost if it has failed before the last so many.
 FAILURES_MAX: Final = 128
 RUNS_MAX: Final = 32
+#: A node that stays in doubt for so long begins a new chain, so that the archive can go on.
+DOUBT_MAX_S: Final = 60.0
 JUMP_MS: Final = 1000
 #: Archives at different destinations share a name, so none can be ended until all archivers were silent for so long.
 FOLLOWED_S: Final = 5.0
@@ -96,6 +99,7 @@ class ArchiveFeed:
         }
         self._runs: list[int] = stored.get("runs", [])
         self._has_reported = False
+        self._doubt_ends_s: float | None = kernel.step.now.monotonic_s + DOUBT_MAX_S
         #: Whether the chain has all writes of this process.
         self._is_whole = False
         self._offset_ms: int | None = None
@@ -187,6 +191,10 @@ class ArchiveFeed:
         if self._offset_ms is not None and abs(offset_ms - self._offset_ms) > JUMP_MS:
             self._begin_chain()
         self._offset_ms = offset_ms
+        if self._doubt_ends_s is not None and self._replica.write_actor.is_in_doubt:
+            if now.monotonic_s < self._doubt_ends_s:
+                return now.wall_ms, 0
+            self._begin_chain()
         age_s = self._outbox.unarchived_for_s(now.monotonic_s)
         return now.wall_ms, 0 if age_s is None else now.wall_ms - round(1000 * age_s)
 
@@ -223,7 +231,7 @@ class ArchiveFeed:
         if self._archives:
             self._incarnation = self._replica.incarnation
             self._chain = 1 + (self._incarnation + self._random.getrandbits(52)) % 2**52
-            self._subjects, self._is_whole = {}, False
+            self._subjects, self._is_whole, self._doubt_ends_s = {}, False, None
             self._save()
 
     def _save(self) -> None:

@@ -9,6 +9,7 @@ import pytest
 from crdtkv.archive.accounting import Report, Round
 from crdtkv.archive.ledger import Ledger
 from crdtkv.ids import identity_of
+from crdtkv.node.geo_replication.archive_feed import DOUBT_MAX_S
 from crdtkv.node.kernel.events import Received
 from crdtkv.node.replica.write_actor import REBOOT_ACTORS_MAX
 from crdtkv.wire.client_messages import MutateRequest
@@ -117,3 +118,19 @@ def test_an_archive_survives_reboots_but_notes_a_rollback_that_no_node_can_see()
     assert losses() == []
     world.restart(NAMES, copies)
     assert "us-1 may not have published all its writes" in losses()
+
+
+def test_a_node_in_doubt_vouches_for_no_time_on_its_old_chain():
+    world = Machines()
+
+    def report():
+        answer = world.cores["us-1"].parts.archive_feed.answer("follow", "main")
+        world.settle(0.25)
+        return Report(**json.loads(answer))
+
+    chain, world.is_cut = report().chain, True
+    world.restart(US)
+    assert (report().chain, report().published_ms) == (chain, 0)
+    world.wait(DOUBT_MAX_S)
+    assert report().chain != chain
+    assert report().published_ms
