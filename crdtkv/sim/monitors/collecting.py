@@ -196,7 +196,7 @@ class Collecting(Monitor):
                 self._note_arrival(node, key)
                 if node.core is not None and (before := node.disk.visible(row)) and parse(before).has_cutoffs:
                     self._had_cutoffs_ms[node.place.node, key] = node.core.parts.kernel.step.now.wall_ms
-                if self._collected and not self.excuses(node, key):
+                if self._collected:
                     self._stored(node, key, parse(value))
 
     def _deleted(self, node: NodeView, key: Key) -> None:
@@ -237,7 +237,7 @@ class Collecting(Monitor):
         for collected in self._collected.get(key, {}).values():
             # Values that had expired by then may return: readers do not see them, and they are collected again.
             back = [dot for dot in stored.live(collected.now) if has(collected.stored, dot)]
-            if back and not self._forgetful.issuperset(self._world.nodes):
+            if back and not self._forgetful.issuperset(self._world.nodes) and not self.excuses(node, key):
                 violated(
                     "no-resurrection", f"{node.place.node} {key}: {back} came back after its tombstone was collected"
                 )

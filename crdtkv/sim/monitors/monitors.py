@@ -44,7 +44,7 @@ class Monitors(WorldObserver):
         homes = self.homes = HomeReplicas(world)
         self.bucket = ChangingBucket(world)
         self.collecting = Collecting(world, homes)
-        rollbacks = Rollbacks(world, homes)
+        rollbacks = self.rollbacks = Rollbacks(world, homes)
         self.collecting.excuses = rollbacks.excuses
         self.retrying = Retrying(world)
         self.operation_log = OperationLog(world, self.collecting)
@@ -77,6 +77,10 @@ class Monitors(WorldObserver):
             for name, method in vars(WorldObserver).items()
             if not name.startswith("_")
         }
+
+    def completed(self, operation: Operation) -> Operation:
+        """Return `Collecting.completed`, unless a rollback may have undone the collection for this read."""
+        return operation if self.rollbacks.may_show_collected(operation) else self.collecting.completed(operation)
 
     def lost_data(self, node: NodeView, reason: str) -> None:
         """See `WorldObserver.lost_data`."""

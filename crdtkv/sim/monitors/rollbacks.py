@@ -6,12 +6,17 @@ bucket that no other data center serves. These are the only exemptions from `no-
 `no-lost-write`: such a write stays on its coordinator.
 """
 
+import math
+
+from crdtkv.checking.history import Operation
 from crdtkv.crdt.deltas import OF_NODES
+from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Received
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.catalog import SERVING
+from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.world.generations import Key, is_purging, stored_topology
@@ -28,6 +33,8 @@ class Rollbacks(Monitor):
         super().__init__(world)
         self._homes = homes
         self._lost_bucket = ""
+        #: When there were old disks.
+        self._from_s = self._until_s = math.inf
         #: By node: the incarnation of its snapshot, and the rows that its present process has written.
         self._old: dict[str, str] = {}
         self._coordinated: dict[str, set[bytes]] = {}
@@ -37,8 +44,16 @@ class Rollbacks(Monitor):
         """Tell whether a node may store collected values of a key."""
         return node.place.node in self._old or key.row in self._written or key.bucket == self._lost_bucket
 
+    def may_show_collected(self, operation: Operation) -> bool:
+        """Tell whether an operation may have met an old disk, or a key that was written on one."""
+        if operation.ended < self._from_s:
+            return False
+        row = rows.data_row(storage_key_of(identity_of(DEFAULT_BUCKET, operation.type, operation.key)))
+        return operation.began <= self._until_s or row in self._written
+
     def rolled_back(self, node: NodeView) -> None:
         """Note an old disk."""
+        self._from_s = min(self._from_s, self._world.now)
         self._old[node.place.node] = (node.disk.durable(rows.IDENTITY) or b"").hex()
         bucket, nodes = self._world.plan.bucket, self._world.nodes.values()
         others = [stored_topology(one) for one in nodes if one.place.datacenter != node.place.datacenter]
@@ -54,6 +69,7 @@ class Rollbacks(Monitor):
         name = node.place.node
         if name not in self._old or node.core is None:
             return
+        self._until_s = self._world.now
         messages = [one for event in events if isinstance(event, Received) for one in event.messages]
         self._written.update(Key.at(node, one.identity).row for one in messages if isinstance(one, ConditionalRequest))
         mine = node.core.topology.node(name)

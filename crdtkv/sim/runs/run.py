@@ -110,9 +110,9 @@ class Run:
         if monitors.coverage.counts["merkle_trees_corrected"]:
             raise InvariantViolated([Violation("convergence", "a Merkle tree was not that of its disk")])
         monitors.retrying.completed()
-        history = [monitors.collecting.completed(operation) for operation in self.history]
+        history = [monitors.completed(operation) for operation in self.history]
         made = monitors.operation_log.by_key()
-        history += self.cluster.querier.reads(made, monitors.collecting.completed)
+        history += self.cluster.querier.reads(made, monitors.completed)
         history.sort(key=lambda operation: operation.began)
         monitors.coverage.take_history(history, made)
         monitors.coverage.counts.update(pairs_of(self.cluster.users.features))
