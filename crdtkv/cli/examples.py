@@ -84,7 +84,6 @@ backup follow s3://backups/crdtkv --dc eu
 backup list s3://backups/crdtkv
 backup delete s3://backups/crdtkv --name before-release
 backup prune s3://backups/crdtkv --keep-days 30 --dry-run
-backup undelete s3://backups/crdtkv --name nightly --bucket carts --prefix user:
 backup undelete s3://backups/crdtkv --bucket carts --at '20m ago' --until '15m ago'
 backup verify copies/
 backup restore s3://backups/crdtkv --name latest

@@ -23,7 +23,7 @@ class Gateway:
 
     def __init__(self, client: Client) -> None:
         self.gate, self._host = Gate(), client.bucket("default")._scope.executor.host
-        self.core, self.cancel = self._host.core, self._host.cancel
+        self.core, self.cancel, self.cluster_clock = self._host.core, self._host.cancel, self._host.cluster_clock
         self.kv: Bucket[Any] = Bucket(BucketScope(RequestExecutor(self, None, 30), "default", None))
         self._table = commands_on(StoredKeys(self.kv))
 

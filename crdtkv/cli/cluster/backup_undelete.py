@@ -74,7 +74,7 @@ def undelete(
         typer.Option(metavar="TIME", help="Undo only what changed between --at and this time, and not since."),
     ] = None,
 ) -> None:
-    """Bring deleted keys back, undo the changes of a period, or roll keys back to a time.
+    """Bring deleted keys back, undo a period, or roll back to a time.
 
     Shows what would be written, then asks for confirmation. Lists every key that it leaves different. Run it again to
     resume.
