@@ -65,6 +65,8 @@ class CollectionFence:
         self.is_known = not (is_searching and self._has_peers)
         #: The lowest number that a search may end with.
         self.at_least = number if is_searching else 0
+        #: The fence that this disk had when it turned out to be outdated, if any.
+        self.outdated: int | None = self.at_least or None
 
     def applies(self, datacenter: str) -> bool:
         """Return whether this node may apply messages of a data center now."""
@@ -82,18 +84,23 @@ class CollectionFence:
             self.set(number)
         else:
             # All nodes with the same keys had the fence before it: this disk has lost some, or this node was not asked.
-            self.lose(number - 1)
+            self._search(number - 1)
 
     def set(self, number: int) -> None:
         """Set the fence, in the store's current batch."""
         self.number = number
         self.is_known = True
-        self.at_least = 0
+        self.at_least, self.outdated = 0, None
         self.without = set()
         self._store.put(rows.FENCE, number.to_bytes(_NUMBER_BYTES, "big"))
 
-    def lose(self, at_least: int = 0) -> None:
+    def lose(self) -> None:
         """Search from now on, in the store's current batch: the fence on this disk may be outdated."""
+        if self.is_known or self.at_least:
+            self.outdated = max(self.number, self.at_least)
+        self._search(self.number - 1)
+
+    def _search(self, at_least: int) -> None:
         self.number = 0
         self.is_known = False
         self.at_least = max(self.at_least, at_least)

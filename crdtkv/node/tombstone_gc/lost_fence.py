@@ -6,6 +6,10 @@ this node has heard of: tombstones are collected only after all nodes, and so th
 what is older. If nobody knows one, and every other data center has answered, nothing was ever collected, and it begins
 at 0: a new cluster replicates as soon as its nodes reach each other. A data center that has answered so is trusted at
 once, so that the others replicate while one data center is not there yet.
+
+If nobody knows one although this disk had one, all nodes were restored from snapshots. The streams may have survived,
+with messages from before a collection and from after the snapshots. To refuse both, the fence then begins at the Unix
+time in milliseconds, which grows faster than any fence.
 """
 
 from typing import ClassVar
@@ -67,7 +71,7 @@ class LostFence(Scheduled):
         self._pause_s = min(2 * self._pause_s, ROUND_S)
 
     def _look(self) -> None:
-        """Take the highest fence that was told, or begin at 0 if there is none."""
+        """Take the highest fence that was told, or begin anew if there is none."""
         if not self._old_copy.may_take_fence:
             return  # with a current fence, the other data centers would accept its entries
         told = [number for number in self._round.answers.values() if number is not None]
@@ -75,7 +79,8 @@ class LostFence(Scheduled):
         by_datacenter = self._nodes.by_datacenter(self._round.answers)
         # If all have answered, and nobody has what this node has heard of, that was no fence.
         if len(by_datacenter) == len(self._nodes.datacenters) - 1 or (told and highest >= self._fence.at_least):
-            self._fence.set(highest)
+            outdated = self._fence.outdated
+            self._fence.set(highest if outdated is None else max(outdated, highest if told else self._step.now.wall_ms))
         elif not told and not self._fence.at_least:
             self._fence.without.update(by_datacenter)
 

@@ -216,13 +216,18 @@ def test_a_lost_fence_stays_lost_over_a_restart(world: World) -> None:
     assert not world.cores["us-2"].parts.fence.is_known
 
 
-def test_if_all_have_lost_their_fences_they_begin_anew(world: World) -> None:
+@pytest.mark.parametrize("sent_under", [0, LAST_FENCE + 100], ids=["before a collection", "after the snapshots"])
+def test_if_all_have_lost_their_fences_they_refuse_all_earlier_messages(world, old, sent_under):
     for core in world.cores.values():
-        core.parts.fence.set(7)
         core.parts.fence.lose()
     world.settle(5)
-    assert fences(world) == {0}
-    assert all(core.parts.fence.is_known for core in world.cores.values())
+    world.pulled["us-2", 900] = batch(world, old, sent_under)
+    world.step("us-2", StreamMessage("eu", 900, world.pulled["us-2", 900]))
+    world.settle(1)
+    assert holders(world) == []
+    mutate(world, "put", cbor.encode_value("books"))
+    world.settle(3)
+    assert holders(world) == NAMES
 
 
 def test_a_new_cluster_replicates_as_soon_as_its_nodes_reach_each_other(world: World) -> None:
