@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from crdtkv.backup.manifest import Manifest
-from crdtkv.backup.timelines import GONE_AFTER_MS, Timeline
+from crdtkv.backup.timelines import Timeline
 
 
 class Retention(NamedTuple):
@@ -44,7 +44,7 @@ class Retention(NamedTuple):
 
 def _takes_over(new: Timeline, old: Timeline) -> bool:
     """Return whether the backups of one cluster count as newer ones of another."""
-    return new is old or new.has_replaced(old) or new.last_ms > old.last_ms + GONE_AFTER_MS
+    return new is old or new.has_replaced(old) or new.outlasts(old)
 
 
 def _only_in(old: Manifest, newer: list[Manifest]) -> str:

@@ -19,7 +19,7 @@ from crdtkv.archive.ledger import Ledger
 from crdtkv.archive.spans import spans_of
 from crdtkv.backup.manifest import Manifest
 
-#: With daily backups, a cluster is taken to be gone once another one has outlasted it by this much.
+#: With daily backups, a cluster is taken to be gone once another one has run for this long without it.
 GONE_AFTER_MS = 2 * 86_400_000
 
 
@@ -47,6 +47,10 @@ class Timeline:
         """Return whether another cluster had ended before this one began. Its archive would have gone on otherwise."""
         was_watched = other.archived_ms >= other.newest().period_ms[0]
         return self.has_replaced(other) or (was_watched and other.last_ms < self.first_ms)
+
+    def outlasts(self, other: "Timeline", at_ms: float = math.inf) -> bool:
+        """Return whether this cluster had run for so long without a sign of another one that that one is gone."""
+        return min(at_ms, self.last_ms) - max(self.first_ms, other.last_ms) >= GONE_AFTER_MS
 
     def lies_within(self, other: "Timeline") -> bool:
         """Return whether another cluster, or the same one, ran whenever this one did."""
@@ -90,6 +94,5 @@ def in_service(timelines: Sequence[Timeline], at_ms: float, own: Identity | None
     begun = [one for one in usable if one.first_ms <= at_ms] or usable[:1]
     begun = [one for one in begun if own and one.identity.matches(own)] or begun
     real = [one for one in begun if not any(map(one.rehearses, timelines))] or begun
-    gone_ms = min(at_ms, max(one.last_ms for one in real)) - GONE_AFTER_MS
-    ended = [one for one in real if any(other.succeeds(one) for other in real)]
-    return [one for one in real if one.last_ms > gone_ms and not any(map(one.lies_within, ended))] or [real[-1]]
+    ended = [one for one in real if any(other.succeeds(one) or other.outlasts(one, at_ms) for other in real)]
+    return [one for one in real if not any(map(one.lies_within, ended))] or [real[-1]]

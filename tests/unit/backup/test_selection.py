@@ -74,6 +74,13 @@ def test_without_an_archive_only_its_own_cluster_knows_a_rehearsal_from_a_rebuil
     assert latest(stored(of(spare, 51, ["orders"])), REBUILDING) == "at51"
 
 
+def test_a_rehearsal_between_weekly_backups_does_not_pass_for_a_rebuild(stored):
+    repository = stored(of(REAL, 1), of(SPARE, 100, ["orders"]))
+    with pytest.raises(ConfigError, match="one may be a rehearsal"):
+        latest(repository, REBUILDING)
+    assert Pruning(repository, Retention(newest=1), 1e9).expired == []
+
+
 def test_a_second_rehearsal_replaces_only_the_first(stored):
     repository = stored(of(REAL, 1), of(SPARE, 2, ["orders"]), of(cluster("mnop", "spare:1", "5"), 3, ["orders"]))
     with pytest.raises(ConfigError, match=r"--name at1 [^;]*; --name at3"):
