@@ -9,13 +9,13 @@ PURE_UNITS := $(addprefix tests/unit/,causality crdt merkle node quorum wire)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-timed test-pure check docs bench wheel release lock night clean
+.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure check docs bench wheel release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
 
 # Tests start hundreds of processes, which must not each compile the package.
-test test-long test-timed test-pure night: export PYTHONDONTWRITEBYTECODE :=
+test test-long test-timed test-pure test-long-timed test-long-pure night: export PYTHONDONTWRITEBYTECODE :=
 # Tests on sockets and processes often wait. The pure tests, which depend on no timing, use that time at the lowest priority.
 test: $(VENV)/.for-test            ## run the fast, deterministic tests, or pytest with PYTEST_ARGS
 ifdef PYTEST_ARGS
@@ -25,15 +25,17 @@ else
 endif
 
 test-long: $(VENV)/.for-test       ## run the tests that are too long for `make test`
-	$(PYTEST) --durations=10 -m long tests/unit $(PURE_TESTS); first=$$?; \
-	  $(PYTEST) --durations=10 -m long tests/integration && exit $$first
+	$(MAKE) --no-print-directory --jobs=2 --keep-going test-long-timed test-long-pure
 
-test-timed: $(VENV)/.for-test
-	$(PYTEST) --durations=10 -m 'not long' tests/contract tests/unit $(PURE_UNITS:%=--ignore=%); first=$$?; \
-	  $(PYTEST) --durations=10 -m 'not long' tests/integration && exit $$first
+test-timed test-pure: MARKED := not long
+test-long-timed test-long-pure: MARKED := long
 
-test-pure: $(VENV)/.for-test
-	output=$$(nice -n 19 $(PYTEST) --durations=10 -m 'not long' $(PURE_UNITS) $(PURE_TESTS) 2>&1); \
+test-timed test-long-timed: $(VENV)/.for-test
+	$(PYTEST) --durations=10 -m '$(MARKED)' tests/contract tests/unit $(PURE_UNITS:%=--ignore=%); first=$$?; \
+	  $(PYTEST) --durations=10 -m '$(MARKED)' tests/integration && exit $$first
+
+test-pure test-long-pure: $(VENV)/.for-test
+	output=$$(nice -n 19 $(PYTEST) --durations=10 -m '$(MARKED)' $(PURE_UNITS) $(PURE_TESTS) 2>&1); \
 	  status=$$?; printf '\n%s\n' "$$output"; exit $$status
 
 check: $(VENV)/.for-dev            ## style, types, import rules
@@ -60,7 +62,7 @@ wheel: $(VENV)/.for-dev            ## build sdist and wheel into dist/, compiled
 	$(BIN)/cyclonedx-py requirements --pyproject pyproject.toml --mc-type application --output-reproducible \
 	  --output-file "$(DIST)/crdtkv-$$($(BIN)/python -c 'import crdtkv; print(crdtkv.__version__)').cdx.json" requirements/node.txt
 
-release: $(VENV)/.for-dev          ## build all files of a release into dist/, and install each wheel alone
+release: $(VENV)/.for-dev          ## after `make night`, build all files of a release into dist/, and install each wheel alone
 	PYTHON=$(PYTHON) .ci/release
 
 # With their hashes, for all platforms. Those of a node are in the image, too, and in the SBOM.
@@ -73,7 +75,9 @@ LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade
 
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: deep tests, planted bugs, fresh seeds
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
-	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale'
+	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
+	  '$(PYTEST) -n2 tests/simulation/test_recovery.py' '$(BIN)/python -m tests.simulation.recovery --runs 300' \
+	  'env -u CRDTKV_NIGHT .ci/run tools models upgrade containers compiled'
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node

@@ -29,6 +29,7 @@ from .planted_bugs import BUGS, CLASSES_OF, MISFITS
 from .traits import seeds_for
 
 BY_NAME = {bug.__name__: bug for bug in BUGS}
+RUNS = 1000
 #: Fewer runs than this may miss a required code path by chance.
 RUNS_FOR_COVERAGE = 120
 #: A bug is missed after this many times the runs that usually find it, so that chance rarely fails a night.
@@ -142,16 +143,28 @@ def summarize(progress):
     return 0 if progress.is_finished else UNFINISHED
 
 
+def check(path):
+    """Return the exit status of the saved pass, which must be that of `make night` on the present code."""
+    saved = Progress.load(path, fingerprint())
+    if not saved or not saved.commands or saved.runs < RUNS:
+        print("This code has no complete nightly pass: run `make night`.")
+        return UNFINISHED
+    return summarize(saved)
+
+
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.night", description=__doc__)
     parser.add_argument("commands", nargs="*", metavar="COMMAND", help="a further check, quoted as one argument")
     parser.add_argument("--minutes", type=float, default=120, help="time budget (default: 120)")
-    parser.add_argument("--runs", type=int, default=1000, help="fresh seeds of a pass (default: 1000)")
+    parser.add_argument("--runs", type=int, default=RUNS, help=f"fresh seeds of a pass (default: {RUNS})")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     parser.add_argument("--seed", type=int, default=int(time.time()) * 1000, help="first seed of a new pass")
     parser.add_argument("--progress", type=Path, default=ROOT / "build/night.json", help="default: build/night.json")
     parser.add_argument("--bugs", nargs="+", choices=BY_NAME, metavar="NAME", help="only these, apart from the pass")
+    parser.add_argument("--check", action="store_true", help="run nothing; succeed if this code has passed")
     arguments = parser.parse_args()
+    if arguments.check:
+        return check(arguments.progress)
     jobs, minutes, commands = arguments.jobs, arguments.minutes, arguments.commands
     if not 0 < minutes < math.inf or jobs < 1:
         parser.error(f"--minutes and --jobs must be positive and finite, got {minutes:g} and {jobs}")

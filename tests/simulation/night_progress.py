@@ -35,10 +35,16 @@ class Progress:
         return cls(code, first_seed, json.loads(EXPOSING_SEEDS.read_text()))
 
     @classmethod
+    def load(cls, path, code):
+        """Return the saved pass if it is of this code."""
+        saved = cls(**json.loads(path.read_text())) if path.exists() else None
+        return saved if saved and saved.code == code else None
+
+    @classmethod
     def resume(cls, path, code, first_seed):
         """Return the unfinished pass of this code, or a new one."""
-        saved = cls(**json.loads(path.read_text())) if path.exists() else None
-        return saved if saved and saved.code == code and not saved.is_finished else cls.begin(code, first_seed)
+        saved = cls.load(path, code)
+        return saved if saved and not saved.is_finished else cls.begin(code, first_seed)
 
     def save(self, path):
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -57,7 +63,7 @@ def _write(path, document):
 def fingerprint(root=ROOT):
     """Return a digest of the product, its tests and the versions of its dependencies."""
     digest = hashlib.sha256()
-    for pattern in ("crdtkv/**/*.py", "tests/**/*.py", "requirements/*.txt"):
+    for pattern in ("crdtkv/**/*.py", "tests/**/*.py", "requirements/*.txt", "specs/*.pml"):
         for path in sorted(root.glob(pattern)):
             digest.update(bytes(path.relative_to(root)) + hashlib.sha256(path.read_bytes()).digest())
     return digest.hexdigest()

@@ -113,3 +113,15 @@ def test_a_violation_or_an_unreached_code_path_fails_the_night():
     assert night.summarize(Progress("code", 0, runs=1, is_finished=True)) == 0
     assert night.summarize(Progress("code", 0, runs=1, failures=["level"])) == 1
     assert night.summarize(Progress("code", 0, runs=night.RUNS_FOR_COVERAGE, is_finished=True)) == 1
+
+
+@pytest.mark.parametrize(
+    "flaw", [{}, {"code": "older"}, {"is_finished": False}, {"runs": 0}, {"commands": {}}, {"commands": {"a": 1}}]
+)
+def test_a_release_requires_a_whole_pass_of_its_code(flaw, monkeypatch, tmp_path):
+    monkeypatch.setattr(night, "RUNS", 1)
+    monkeypatch.setattr(night, "fingerprint", lambda: "code")
+    assert night.check(tmp_path / "night.json") == night.UNFINISHED
+    passed = {"code": "code", "first_seed": 0, "runs": 1, "commands": {"a": 0}, "is_finished": True}
+    Progress(**passed | flaw).save(tmp_path / "night.json")
+    assert bool(night.check(tmp_path / "night.json")) == bool(flaw)

@@ -3,7 +3,6 @@
 A search plays only the scenes that its bug needs. In `make night` it gets no such help.
 """
 
-import os
 import time
 
 import pytest
@@ -13,6 +12,7 @@ from crdtkv.backup import backup_files, key_lives, later_writes, pruning, select
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.selection import Selection
 from crdtkv.server.backups import Backups
+from tests.randomness import IS_NIGHT
 
 from .planted_in_collection import collected_with_its_cutoff
 from .planting import replaced, together
@@ -85,7 +85,7 @@ def test_a_seed_always_gives_the_same_log():
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.__name__)
 def test_a_planted_bug_is_found(bug):
     scenes, checks = BUGS[bug]
-    scenes = None if os.environ.get("CRDTKV_NIGHT") else scenes
+    scenes = None if IS_NIGHT else scenes
     with bug():
         verdicts = (run_story(seed, scenes=scenes) for seed in range(150))
         found = next(one for one in verdicts if one.invariant.startswith(checks))
