@@ -19,7 +19,8 @@ from crdtkv.backup.timelines import timelines_of
 class Pruning:
     """The backups that have `expired`, and the `last_copies` with what they preserve. Raises `StorageError`."""
 
-    def __init__(self, repository: Repository, retention: Retention, own_s: float) -> None:
+    def __init__(self, repository: Repository, retention: Retention, own_s: float, made: str = "") -> None:
+        """Plan it. After a backup was `made`, spare the clusters of the same name that run beside its own."""
         destination = repository.destination
         manifests, ledgers = repository.finished(), ledgers_at(destination)
         timelines = timelines_of(manifests, [*ledgers.values()])
@@ -31,6 +32,9 @@ class Pruning:
             if before.name in expired:
                 self.last_copies[before.name] = f"bucket {', '.join(buckets)} from before its disks were replaced"
         needed, found = {*self.last_copies}, recoverable_in(ledgers, manifests)
+        for own in [line for line in timelines if any(one.name == made for one in line.backups)]:
+            beside = [line for line in timelines if line.cluster == own.cluster and not own.takes_over(line)]
+            needed.update(one.name for line in beside for one in line.backups)
         #: By archive: the backups whose changes can go. Those of a former set of data centers stay without limit.
         self.superseded: dict[str, set[str]] = {}
         for archive in ledgers:

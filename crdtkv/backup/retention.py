@@ -29,7 +29,7 @@ class Retention(NamedTuple):
         backups = [(one, line) for line in timelines for one in line.backups]
         for one, line in sorted(backups, key=lambda pair: pair[0].order, reverse=True):
             later = series.setdefault((one.cluster, *sorted(one.datacenters)), [])
-            newer = [backup for backup, other in later if _takes_over(other, line)]
+            newer = [backup for backup, other in later if other.takes_over(line)]
             # Of two backups that are dated out of order, the earlier one was wrong only if its time is still to come.
             made_at_s = one.order[0] / 1000 if one.order[0] <= 1000 * now_s else one.made_at_s
             if not self.keeps(len(newer), now_s - made_at_s):
@@ -40,11 +40,6 @@ class Retention(NamedTuple):
             if one.is_complete:
                 later.append((one, line))
         return expired, last_copies
-
-
-def _takes_over(new: Timeline, old: Timeline) -> bool:
-    """Return whether the backups of one cluster count as newer ones of another."""
-    return new is old or new.has_replaced(old) or new.outlasts(old)
 
 
 def _only_in(old: Manifest, newer: list[Manifest]) -> str:

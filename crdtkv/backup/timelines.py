@@ -52,6 +52,10 @@ class Timeline:
         """Return whether this cluster had run for so long without a sign of another one that that one is gone."""
         return min(at_ms, self.last_ms) - max(self.first_ms, other.last_ms) >= GONE_AFTER_MS
 
+    def takes_over(self, other: "Timeline") -> bool:
+        """Return whether the backups of this cluster count as newer ones of another, or of the same."""
+        return self is other or self.has_replaced(other) or self.outlasts(other)
+
     def lies_within(self, other: "Timeline") -> bool:
         """Return whether another cluster, or the same one, ran whenever this one did."""
         return other.first_ms <= self.first_ms and self.last_ms <= other.last_ms

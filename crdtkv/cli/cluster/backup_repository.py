@@ -85,7 +85,7 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
             f"{mib(found['bytes'])}, of which {mib(made.size)} in {made.files:,} files were uploaded"
         )
     if retention is not None and manifest.is_complete:
-        pruning = _planned(repository, retention)
+        pruning = _planned(repository, retention, manifest.name)
         removed, text = remove(repository, pruning.expired, pruning)
         found |= removed
         if not json_output:
@@ -133,8 +133,8 @@ def utc(seconds: float | None) -> str:
     return dt.datetime.fromtimestamp(seconds, dt.UTC).strftime("%Y-%m-%d %H:%M:%S")
 
 
-def _planned(repository: Repository, retention: Retention) -> Pruning:
-    pruning = Pruning(repository, retention, time.time())
+def _planned(repository: Repository, retention: Retention, made: str = "") -> Pruning:
+    pruning = Pruning(repository, retention, time.time(), made)
     for name, what in pruning.last_copies.items():
         complain(f"keeping {name}: it is the last copy of {what}; `backup delete` removes it")
     if pruning.last_copies and pruning.superseded:

@@ -178,7 +178,7 @@ class Story:
             self.machine.cancel(self.archiver.task)
             other = oracle.run("follow", site=spare, is_service=True)
         self.machine.run("put", "smoke-test", "1", "--bucket", "sessions", "--config", spare.file)
-        oracle.prune("create", *self.random.choice(((), ("--keep", 1))), site=spare)
+        oracle.prune("create", *self.random.choice(((), ("--keep", 1))), days=365, site=spare)
         if follows:
             self.machine.sleep(15)
             self.machine.cancel(other.task)

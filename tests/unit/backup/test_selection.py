@@ -81,6 +81,12 @@ def test_a_rehearsal_between_weekly_backups_does_not_pass_for_a_rebuild(stored):
     assert Pruning(repository, Retention(newest=1), 1e9).expired == []
 
 
+def test_the_retention_of_a_rehearsal_spares_the_real_cluster(stored):
+    backups = of(REAL, 1), of(REAL, 2), of(SPARE, 3, ["orders"]), of(SPARE, 4, ["orders"])
+    pruning = Pruning(stored(*backups, ledger=archived(5, identity=REAL)), Retention(newest=1), 1e9, made="at4")
+    assert (pruning.expired, pruning.superseded) == (["at3"], {"shop": set()})
+
+
 def test_a_second_rehearsal_replaces_only_the_first(stored):
     repository = stored(of(REAL, 1), of(SPARE, 2, ["orders"]), of(cluster("mnop", "spare:1", "5"), 3, ["orders"]))
     with pytest.raises(ConfigError, match=r"--name at1 [^;]*; --name at3"):
