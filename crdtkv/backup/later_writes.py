@@ -14,6 +14,9 @@ Parts do not merge across two lives of a key (`key_lives`). Once the horizon has
 nothing of it may have expired, been collected and begun again, whether or not it had an expiry in the backup. And in
 any cluster, the cutoff of one side must not bring back what has expired on the other.
 
+A key that has *ended* in the backup, by a delete or an expiry, is merged only where the cluster shows an earlier
+version of it, as after disk snapshots or the restore of an older backup.
+
 Two copies of a sole node's directory may give different writes the same dot of a shared actor (`write_actor`). A merge
 would drop either or both, so entries that have such an actor in common are never merged. Their conditional writes
 share an actor too, and are merged only on request.
@@ -59,6 +62,32 @@ class BucketsSince(NamedTuple):
     is_sole: bool = False
     #: Those that have had the keys of the backup, and whose horizon has passed it.
     outdated: frozenset[str] = frozenset()
+
+
+class Compared(NamedTuple):
+    """The keys that must be `kept` as they are, that only seem to be there, and that are `behind` their backup."""
+
+    kept: set[bytes]
+    doubted: set[bytes]
+    behind: set[bytes]
+
+
+def has_ended(saved: Entry) -> bool:
+    """Return whether an entry shows nothing now."""
+    return saved.expires_at is not None and cluster_time.visible(saved).is_tombstone
+
+
+def is_behind(present: Entry, saved: Entry) -> bool:
+    """Return whether a key shows something, and has seen some of the writes of its backup, but not all."""
+    seen = present.context
+    return not (present.is_tombstone or are_unrelated(seen, saved.context) or seen.descends(saved.context))
+
+
+def may_end_unseen(present: Entry, ended: Entry, is_anew: bool) -> bool:
+    """Return whether a merge may remove values that an ended entry has not seen: by its cutoff, or by its rank."""
+    if ended.cutoffs and not ended.context.descends(present.context):
+        return True
+    return is_anew and all(is_conditional(actor) for actor in writers_in(present.context))
 
 
 def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool = True) -> bool:
@@ -132,10 +161,10 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
     )
 
 
-async def set_aside_in(
+async def compared_in(
     client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, merges_all: bool, timeout_s: float
-) -> tuple[set[bytes], set[bytes]]:
-    """Return which entries of one bucket and partition a data center must not merge, and which only seem to be there.
+) -> Compared:
+    """Compare entries of one bucket and partition with a data center.
 
     A scan shows tombstones, and covers a page of a backup in about one request. Raises the errors of a read.
     """
@@ -146,7 +175,7 @@ async def set_aside_in(
     with_cutoffs: dict[bytes, Entry] = {}
     pages: list[Page] = []
     kept: set[bytes] = set()
-    doubted, after = set(), b""
+    doubted, behind, after = set(), set(), b""
     while keys:
         after, limit = max(after, keys[0][:TOKEN_BYTES]), min(2 * len(keys), PAGE_ROWS)
         scan = PartitionScan(partition, prefixes, limit, level_for(client), timeout_s, executor.observations, after, 0)
@@ -161,20 +190,30 @@ async def set_aside_in(
                     doubted.add(identity)
                 continue
             present = Entry.from_bytes(encoded)
+            if is_behind(present, entry):
+                behind.add(identity)
+            elif has_ended(entry):
+                continue
             if since.may_have_forked and may_share_dots(present.context, entry.context):
                 (doubted if present == cluster_time.visible(entry) else kept).add(identity)
-            elif not merges_all and (
-                is_replaced(present, entry, bucket in since.anew, since.has_intents)
-                or (bucket in since.outdated and may_be_later_life(present, entry))
-                or (since.is_sole and differ_in_rank(present.context, entry.context))
-            ):
+            elif _must_stay(present, entry, bucket, since, merges_all):
                 kept.add(identity)
             elif not merges_all and entry.cutoffs and not present.context.descends(entry.context):
                 with_cutoffs[identity] = entry
         if page.end is None:
             break
         after, keys = page.end, keys[bisect_right(keys, page.end) :]
-    return kept | await _outlasting_in(client, with_cutoffs), doubted
+    return Compared(kept | await _outlasting_in(client, with_cutoffs), doubted, behind)
+
+
+def _must_stay(present: Entry, saved: Entry, bucket: str, since: BucketsSince, merges_all: bool) -> bool:
+    if has_ended(saved):
+        return may_end_unseen(present, saved, bucket in since.anew)
+    return not merges_all and (
+        is_replaced(present, saved, bucket in since.anew, since.has_intents)
+        or (bucket in since.outdated and may_be_later_life(present, saved))
+        or (since.is_sole and differ_in_rank(present.context, saved.context))
+    )
 
 
 async def _outlasting_in(client: Client, saved: Mapping[bytes, Entry]) -> set[bytes]:

@@ -14,11 +14,13 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.backup.later_writes import (
     BucketsSince,
+    Compared,
     are_unrelated,
+    compared_in,
     has_begun_again,
+    has_ended,
     has_shared_actor,
     may_share_dots,
-    set_aside_in,
 )
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
@@ -98,6 +100,8 @@ class Restore:
     ) -> None:
         self.set_aside = 0
         self.failed_buckets: set[str] = set()
+        #: Whether the cluster had an earlier version of any key.
+        self.was_behind = False
         self._sets_aside = sets_aside
         self._since = since or BucketsSince()
         self._emptied = tuple(f"{name}\0".encode() for name in self._since.emptied)
@@ -134,26 +138,35 @@ class Restore:
 
     def _wanted(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Entry]]:
         for found in entries:
-            if found[1].expires_at is not None and cluster_time.visible(found[1]).is_tombstone:
-                self._tally.count("expired")
-            elif found[0].startswith(self._emptied):
-                self._tally.count(SUPERSEDED)
-            else:
+            if not found[0].startswith(self._emptied):
                 yield found
+            else:
+                self._skip(found[1])
+
+    def _skip(self, entry: Entry) -> None:
+        if entry.expires_at != 0:  # tombstones are not counted
+            self._tally.count("expired" if has_ended(entry) else SUPERSEDED)
 
     async def _restore_page(self, page: Page) -> None:
+        size = page.size - sum(len(identity) + entry.size for identity, entry in page.entries if has_ended(entry))
         now_s = time.monotonic()
         begins_at = max(self._next_at, now_s)
-        self._next_at = begins_at + page.size / self._bytes_per_s
+        self._next_at = begins_at + size / self._bytes_per_s
         await asyncio.sleep(begins_at - now_s)
-        alone = [found for found in page.entries if found[1].type_tag == BoundedCounter.type_tag]
-        together = [found for found in page.entries if found[1].type_tag != BoundedCounter.type_tag]
-        newer, doubted = await self._set_aside_of(together)
-        for identity in sorted(newer | doubted):
-            self._put_aside(identity)
-        if newer:
-            self._tally.count(SUPERSEDED, len(newer))
-            together = [found for found in together if found[0] not in newer]
+        kept, doubted, behind = await self._compared(page.entries)
+        self.was_behind |= bool(behind)
+        alone: list[tuple[bytes, Entry]] = []
+        together: list[tuple[bytes, Entry]] = []
+        for identity, entry in page.entries:
+            if identity not in behind and has_ended(entry):
+                self._skip(entry)
+                continue
+            if identity in kept or identity in doubted:
+                self._put_aside(identity)
+            if identity in kept:
+                self._tally.count(SUPERSEDED)
+            else:
+                (alone if entry.type_tag == BoundedCounter.type_tag else together).append((identity, entry))
         outcomes = await self._outcomes(together) if together else []
         for outcome, count in Counter(filter(None, outcomes)).items():
             self._tally.count(outcome, count)
@@ -164,24 +177,23 @@ class Restore:
         self.set_aside += 1
         self._sets_aside(parse_identity(identity))
 
-    async def _set_aside_of(self, entries: list[tuple[bytes, Entry]]) -> tuple[set[bytes], set[bytes]]:
-        """Return the keys of one partition that `set_aside_in` finds in any data center."""
+    async def _compared(self, entries: list[tuple[bytes, Entry]]) -> Compared:
+        """Return the keys of one partition that `compared_in` finds in any data center."""
         by_bucket: dict[bytes, dict[bytes, Entry]] = {}
         for identity, entry in entries:
-            if not self._merges_all or has_shared_actor(entry):
+            is_checked = not self._merges_all or has_shared_actor(entry) or has_ended(entry)
+            if is_checked and entry.type_tag != BoundedCounter.type_tag:
                 by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
-        newer: set[bytes] = set()
-        doubted: set[bytes] = set()
+        found = Compared(set(), set(), set())
         for saved in by_bucket.values():
             try:
                 clients = self._holders(next(iter(saved)))
             except UnknownBucket:  # each key reports it
                 continue
-            reading = [set_aside_in(client, saved, self._since, self._merges_all, RESTORE_S) for client in clients]
-            for newer_there, doubted_there in await asyncio.gather(*reading):
-                newer |= newer_there
-                doubted |= doubted_there
-        return newer, doubted
+            reading = [compared_in(client, saved, self._since, self._merges_all, RESTORE_S) for client in clients]
+            for there in await asyncio.gather(*reading):
+                found = Compared(*map(set.union, found, there))
+        return found
 
     async def _outcomes(self, entries: list[tuple[bytes, Entry]]) -> list[str]:
         """Merge entries of one shard everywhere; return the outcome of each, "" if it must be sent alone."""
@@ -249,7 +261,8 @@ class Restore:
             return SUPERSEDED
         if all((one.value or 0) == value for one in written):
             return UNCHANGED
-        if value and any(has_begun_again(one.context.seen, entry.context) for one in written):
+        # After disk snapshots or an earlier restore, it may lack decrements as well as increments.
+        if (value or grant or not is_anew) and not all(one.context.seen.descends(entry.context) for one in written):
             self._put_aside(identity)
         return SUPERSEDED
 

@@ -51,6 +51,10 @@ def restore_ignores_later_writes():
     return replaced(later_writes, "is_replaced", lambda *_: False)
 
 
+def restore_omits_deletes():
+    return replaced(later_writes, "is_behind", lambda *_: False)
+
+
 def undo_writes_nothing():
     return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
 
@@ -64,6 +68,7 @@ BUGS = {
     period_loses_its_first_backup: (["backup"] * 3, "retention"),
     backups_are_ordered_by_local_clocks: (["backup"], ("retention", "export")),
     restore_ignores_later_writes: (["disaster"], "restore"),
+    restore_omits_deletes: (["snapshots"], "snapshots, then restore"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
 }
 

@@ -57,7 +57,7 @@ async def restore_buckets(
     ended = {name for node in nodes for name in restores_from(node.restores).ended}
     if not is_same and (again := sorted(ended.intersection(saved))):
         complain(
-            f"restored before: {', '.join(again)}. A restore deletes no key: to change from the data of one time to "
+            f"restored before: {', '.join(again)}. A restore undoes no write: to change from the data of one time to "
             "that of another, use `crdtkv backup undelete --at TIME --overwrite`"
         )
     # A data center that is left out of a waiting cluster must not mistake itself for one that the others have filled.

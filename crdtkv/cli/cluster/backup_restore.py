@@ -17,6 +17,7 @@ from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
 from crdtkv.backup.selection import Purpose
+from crdtkv.backup.times import shown_time
 from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
@@ -110,10 +111,12 @@ def restore(
                 work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since)
                 client = clients[datacenters[0]]
                 before, disks = await live_buckets(client, cluster), disks_in(await statuses_of(clients))
-                await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
+                await work.resume(partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
                 check_same_disks(disks, await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
+                if work.was_behind:
+                    _warn_of_forgotten_deletes(backup, selected or backup.buckets)
                 return work.set_aside
 
             set_aside = _run(cluster, datacenters, restore_keys)
@@ -210,6 +213,16 @@ def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]
     has_horizons = all(features_of(node.cluster_version).barriers for node in backup.nodes)
     if not has_horizons and cluster_time.now_s() - backup.made_at_s > cluster.collection.gc_grace_s:
         complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
+
+
+def _warn_of_forgotten_deletes(backup: "Backup", buckets: Iterable[str]) -> None:
+    for name in buckets:
+        if horizon_ms := max(node.horizon_ms(name) for node in backup.nodes):
+            complain(
+                f"the cluster had older data than the backup. If bucket {name} was from before "
+                f"{shown_time(horizon_ms)}, keys that were deleted by then may remain: restore onto empty disks, or "
+                "run `backup undelete --at TIME --overwrite`"
+            )
 
 
 def _show_dry_run(outdated: dict[str, Outdated], json_output: bool) -> None:

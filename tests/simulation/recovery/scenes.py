@@ -17,7 +17,7 @@ from crdtkv.sim.world.stored import violated
 
 from .applications import BUCKETS, HOUR_S, Applications
 from .model import anything
-from .oracle import DAY_S, Oracle, iso, window_at
+from .oracle import DAY_S, Oracle, forgotten_s, iso, window_at
 from .site import Site, Sites
 
 REAL, SPARE = 1, 2
@@ -226,8 +226,13 @@ class Story:
             windows[name] = self.oracle.settled_s, self.now_s
             self.random.choice((self.night, self._work))()
         is_all = len(put_back) == 1 or self.random.random() < 0.5
+        goes_forward = is_all and self.random.random() < 0.5
+        if goes_forward:
+            self._catch_up()
         self._hold()
         self.oracle.settle()
+        if goes_forward:
+            source = self._saved()
         lost_s, nodes = self.now_s, [*put_back] if is_all else [[*site.nodes.values()][-1]]
         for node in nodes:
             site.stop(node, 0)
@@ -235,11 +240,24 @@ class Story:
         for node in nodes:
             site.start(node)
         self._accept_losses()
-        if not is_all:
-            windows = {"eu": (lost_s, lost_s)}
-        newest = max(windows.values())
-        self.oracle.recovered("snapshots", None, lost_s, lambda key: windows["eu"] if "invoices" in key else newest)
+        done = self.oracle.must("restore", *source, "--allow-outdated") if goes_forward else None
+
+        def window_of(key):
+            if done and forgotten_s(done, key.bucket) > min(windows.values())[0]:
+                return None
+            if done or not is_all:
+                return lost_s, lost_s
+            return windows["eu"] if key.bucket == "invoices" else max(windows.values())
+
+        self.oracle.recovered("snapshots, then restore" if done else "snapshots", done, lost_s, window_of)
         self.oracle.must("create")
+
+    def _saved(self):
+        """Return the options that name the present data, while nobody writes."""
+        if not self.is_archived:
+            self.oracle.must("create")
+        self.machine.sleep(ARCHIVED_S)
+        return "--name", self.oracle.backups[-1].name, *(("--at", "latest") if self.is_archived else ())
 
     def _rebuild(self, buckets, deaths_s, start):
         """Bring back buckets that have just been lost; nodes had died before at `deaths_s`."""

@@ -162,3 +162,54 @@ async def test_a_restore_merges_live_keys_and_a_renewal_that_the_cluster_has_los
     written, expired = in_life("set", EU, -60, 1)
     renewed = after(written, US, 1, "set_expiry")
     assert await restored_over(expired, renewed, outdated=frozenset(["default"])) == (True, False)
+
+
+async def versions_of(kind, *calls):
+    """Return a key after each call, as backups."""
+    identity, found = identity_of("default", kind, "k"), []
+    async with crdtkv.embedded() as kv:
+        for name, *arguments in calls:
+            await getattr(kv.of_type(kind, "k"), name)(*arguments)
+            found += [[(identity, Entry.from_bytes(held.encoded))] for held in (await kv.inspect(identity)).values()]
+    return found
+
+
+@pytest.mark.parametrize(
+    ("kind", "write", "end"),
+    [
+        ("register", ("put", 7), DELETE),
+        ("counter", ("increment", 7), DELETE),
+        ("flag", ("enable",), ("disable",)),
+        ("set", ADD, ("remove", 1)),
+        ("rwset", ADD, DELETE),
+    ],
+)
+async def test_a_delete_of_the_backup_is_sent_only_to_an_earlier_version(kind, write, end):
+    earlier, later = await versions_of(kind, write, end)
+    async with crdtkv.embedded() as kv:
+        for saved, is_there in ((later, False), (earlier, True), (later, False)):
+            assert await set_aside_by_restore(kv, saved) == 0
+            assert bool((await kv.of_type(kind, "k").entry()).value) == is_there
+
+
+async def test_a_delete_of_the_backup_keeps_what_was_added_since():
+    earlier, later = await versions_of("set", ADD, DELETE)
+    async with crdtkv.embedded() as kv:
+        await set_aside_by_restore(kv, earlier)
+        await kv.set("k").add(2)
+        await set_aside_by_restore(kv, later)
+        assert set(await kv.set("k").value()) == {2}
+
+
+@every_kind
+async def test_an_expiry_of_the_backup_ends_an_earlier_version_unless_that_was_written_since(kind):
+    lasting, expired = in_life(kind, EU, -60, 100)
+    assert await restored_over(lasting, expired) == (True, False)
+    assert await restored_over(lasting.merge(in_life(kind, US, 600, 1)[0]), expired) == (False, True)
+
+
+@pytest.mark.parametrize("spent", [3, 7])
+async def test_a_bounded_counter_that_lacks_a_decrement_is_listed(spent):
+    earlier, later = await versions_of("bcounter", ("increment", 7), ("decrement", spent))
+    async with crdtkv.embedded() as kv:
+        assert [await set_aside_by_restore(kv, saved) for saved in (earlier, later)] == [0, 1]
