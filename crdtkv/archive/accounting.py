@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from pydantic import BaseModel
 
-from crdtkv.archive.ledger import BucketState, Gap, Ledger, Received, Series, Source, with_gap
+from crdtkv.archive.ledger import GAPS_MAX, BucketState, Gap, Ledger, Received, Rollback, Series, Source, with_gap
 from crdtkv.config.buckets import in_force_over, values_of
 from crdtkv.config.model import BucketConfig
 from crdtkv.ring.catalog import SERVING, Definition, catalog_from, joined_catalogs
@@ -45,7 +45,7 @@ class Report(BaseModel):
     datacenter: str
     disks: list[str]
     chain: int
-    runs: list[int] = []
+    runs: dict[str, int] = {}
     is_whole: bool
     subjects: dict[str, Sent]
     now_ms: int
@@ -164,12 +164,16 @@ class Round:
             if node not in reports:
                 continue
             report = reports[node]
-            if report.chain != source.chain or not set(source.runs) <= set(report.runs):
+            if any(report.runs.get(run, 0) < count for run, count in source.runs.items()):
+                ledger.rollbacks = [*ledger.rollbacks, Rollback(source.heard_ms, self._now_ms, datacenter)][-GAPS_MAX:]
+                self._lose(source.until_ms, f"{node} has an older or an empty disk")
+                source.chain, source.subjects = report.chain, {}
+            elif report.chain != source.chain:
                 is_new = not source.chain and was_watched and self._now_ms - source.heard_ms <= WATCHED_MS
                 if not (is_new and report.is_whole):
                     self._lose(source.until_ms, f"{node} may not have published all its writes")
                 source.chain, source.subjects = report.chain, {}
-            source.runs = report.runs[-1:]
+            source.runs = dict([*report.runs.items()][-1:])
             source.heard_ms, source.silent_ms, source.is_absent = self._now_ms, 0, False
             others = [name for name in ledger.memberships if name != datacenter and ledger.datacenter in (None, name)]
             replicated_ms = min([report.replicated_ms.get(name, 0) for name in others], default=report.now_ms)

@@ -22,6 +22,14 @@ class Gap(NamedTuple):
     cause: str
 
 
+class Rollback(NamedTuple):
+    """A node that was silent for a period, and came back with an older or an empty disk."""
+
+    from_ms: int
+    until_ms: int
+    datacenter: str
+
+
 class Position(NamedTuple):
     """The last message that was read from a stream, and when its server had stored it."""
 
@@ -61,8 +69,8 @@ class Source(BaseModel):
     silent_ms: int = 0
     is_absent: bool = False
     chain: int = 0
-    #: The process that reported last, if the node names it.
-    runs: list[int] = []
+    #: The process that reported last, if the node names it, and how many reports it has made.
+    runs: dict[str, int] = {}
     subjects: dict[str, Received] = {}
 
 
@@ -104,6 +112,7 @@ class Ledger(BaseModel):
     #: Periods of which writes may be missing for good, and periods in which older writes were still unpublished.
     losses: list[Gap] = []
     delays: list[Gap] = []
+    rollbacks: list[Rollback] = []
     #: The beginnings of backups that a wrong clock has dated in the future.
     misdated_ms: set[int] = set()
     buckets: dict[Name, list[BucketState]] = {}
@@ -170,6 +179,7 @@ class Ledger(BaseModel):
         """Drop what concerns only earlier times; the last series stays."""
         self.losses = [gap for gap in self.losses if gap.until_ms >= floor_ms]
         self.delays = [gap for gap in self.delays if gap.until_ms >= floor_ms]
+        self.rollbacks = [one for one in self.rollbacks if one.until_ms >= floor_ms]
         self.buckets = {name: _since(history, floor_ms) for name, history in self.buckets.items()}
         self.series = [one for one in self.series[:-1] if one.last_ms >= floor_ms] + self.series[-1:]
 

@@ -82,9 +82,9 @@ class Selection:
             for before, buckets in emptied_in(line, timelines):
                 if lost := [name for name in buckets if name in self._buckets or not self._buckets]:
                     raise ConfigError(
-                        f"the latest backup may lack keys of bucket {', '.join(lost)}, whose disks were lost or "
-                        f"replaced. For the data from before that, pass --name {before.name}; if nothing was lost or "
-                        f"it has been restored, pass --name {line.newest().name}. --at can continue from either"
+                        f"the latest backup may lack keys of bucket {', '.join(lost)}, whose disks were lost, replaced "
+                        f"or rolled back. For the data from before that, pass --name {before.name}; if nothing was "
+                        f"lost or it has been restored, pass --name {line.newest().name}. --at can continue from either"
                     )
         return line.backups
 

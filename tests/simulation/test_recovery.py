@@ -8,7 +8,7 @@ import time
 import pytest
 
 from crdtkv.archive.identity import Identity
-from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, undeleting
+from crdtkv.backup import backup_files, emptied, key_lives, later_writes, pruning, selection, undeleting
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.selection import Selection
 from crdtkv.server.backups import Backups
@@ -55,6 +55,10 @@ def restore_omits_deletes():
     return replaced(later_writes, "is_behind", lambda *_: False)
 
 
+def latest_follows_an_unnoticed_rollback():
+    return replaced(emptied, "_survivors", lambda *_: ())
+
+
 def undo_writes_nothing():
     return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
 
@@ -69,6 +73,7 @@ BUGS = {
     backups_are_ordered_by_local_clocks: (["backup"], ("retention", "export")),
     restore_ignores_later_writes: (["disaster"], "restore"),
     restore_omits_deletes: (["snapshots"], "snapshots, then restore"),
+    latest_follows_an_unnoticed_rollback: (["snapshots"], "snapshots, then restore"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
 }
 

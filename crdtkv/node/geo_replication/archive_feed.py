@@ -6,9 +6,9 @@ stream has acknowledged, and up to when these messages have all writes. The node
 
 The numbers form a *chain*, which survives restarts. A new chain begins whenever a write may be missing from the stream,
 or misdated: after a power loss, a new incarnation, a restore, an overflow of the outbox, or a jump of the agreed time.
-A disk that was rolled back with all its witnesses would continue its chain. So a report also lists the last processes
-that have reported from this disk, and the archiver notes a loss if the one that it heard last is not among them.
-It may have missed that process, so a node in doubt (`enrollment.reboot`) claims to have published nothing.
+A disk that was rolled back with all its witnesses would continue its chain. So a disk counts the reports of its last
+processes, and the archiver notes a rollback if it has heard more of them than the disk remembers.
+It may have missed a whole process, so a node in doubt (`enrollment.reboot`) claims to have published nothing.
 
 The actions of a `BackupRequest` are `follow`, named `ARCHIVE/TIME` with the latest time that can be recovered, and
 `unfollow`, named `ARCHIVE`.
@@ -97,8 +97,8 @@ class ArchiveFeed:
             receiver: _Subject(one["last"], [*one["failed"], *one["open"]][-FAILURES_MAX:])
             for receiver, one in stored.get("subjects", {}).items()
         }
-        self._runs: list[int] = stored.get("runs", [])
-        self._has_reported = False
+        self._runs: dict[str, int] = stored.get("runs", {})
+        self._run = ""
         self._doubt_ends_s: float | None = kernel.step.now.monotonic_s + DOUBT_MAX_S
         #: Whether the chain has all writes of this process.
         self._is_whole = False
@@ -143,8 +143,10 @@ class ArchiveFeed:
             self._outbox.set_archived(True)
             self._begin_chain()
             self._is_whole = not self._outbox.has_recorded
-        if not self._has_reported and self._cluster.features.rollbacks:
-            self._has_reported, self._runs = True, [*self._runs, 1 + self._random.getrandbits(52)][-RUNS_MAX:]
+        if self._cluster.features.rollbacks:
+            self._run = self._run or f"{self._random.getrandbits(52):x}"
+            self._runs[self._run] = self._runs.get(self._run, 0) + 1
+            self._runs = dict([*self._runs.items()][-RUNS_MAX:])
         self._save()
         return json.dumps(self._report()).encode()
 

@@ -219,28 +219,32 @@ class Story:
 
     def snapshots(self):
         """Put back the disk of one node, or those of all, whose data centers took their snapshots hours apart."""
-        site, put_back, windows = self.site, {}, {}
+        site, put_back, windows = self.site, [], {}
+        is_all = len(site.nodes) == 1 or self.random.random() < 0.6
+        with_nats, goes_forward = (is_all and self.random.random() < 0.5 for _ in range(2))
+        nodes = [*site.nodes.values()][0 if is_all else -1 :]
         for name in self.random.sample(site.plan.datacenters, self.shape.datacenters):
             self.oracle.settle()
-            put_back |= {node: node.disk.snapshot() for node in site.nodes_in(name)}
+            disks = [node.disk.snapshot() for node in site.nodes_in(name) if node in nodes]
+            put_back += [site.snapshot_datacenter(name)] if with_nats else disks
             windows[name] = self.oracle.settled_s, self.now_s
             self.random.choice((self.night, self._work))()
-        is_all = len(put_back) == 1 or self.random.random() < 0.5
-        goes_forward = is_all and self.random.random() < 0.5
         if goes_forward:
             self._catch_up()
         self._hold()
         self.oracle.settle()
-        if goes_forward:
-            source = self._saved()
-        lost_s, nodes = self.now_s, [*put_back] if is_all else [[*site.nodes.values()][-1]]
+        if goes_forward and not self.is_archived:
+            self.oracle.must("create")
+        self.machine.sleep(ARCHIVED_S * goes_forward)
+        lost_s, backup = self.now_s, self.oracle.backups[-1]
         for node in nodes:
             site.stop(node, 0)
-            put_back[node]()
+        for one in put_back:
+            one()
         for node in nodes:
             site.start(node)
         self._accept_losses()
-        done = self.oracle.must("restore", *source, "--allow-outdated") if goes_forward else None
+        done = self._roll_forward(backup, lost_s) if goes_forward else None
 
         def window_of(key):
             if done and forgotten_s(done, key.bucket) > min(windows.values())[0]:
@@ -252,12 +256,15 @@ class Story:
         self.oracle.recovered("snapshots, then restore" if done else "snapshots", done, lost_s, window_of)
         self.oracle.must("create")
 
-    def _saved(self):
-        """Return the options that name the present data, while nobody writes."""
-        if not self.is_archived:
-            self.oracle.must("create")
-        self.machine.sleep(ARCHIVED_S)
-        return "--name", self.oracle.backups[-1].name, *(("--at", "latest") if self.is_archived else ())
+    def _roll_forward(self, backup, lost_s):
+        """Restore over disk snapshots, perhaps after the archiver has backed them up."""
+        self.machine.sleep(self.random.choice((0, 8)))
+        option, exact = ("--at", iso(lost_s - 2.5)) if self.is_archived else ("--name", backup.name)
+        for source in ("latest", *[exact] * 6):
+            if not (done := self.oracle.run("restore", option, source, "--allow-outdated")).code:
+                return done
+            self._accept_losses()
+        raise AssertionError("every restore is refused")
 
     def _rebuild(self, buckets, deaths_s, start):
         """Bring back buckets that have just been lost; nodes had died before at `deaths_s`."""

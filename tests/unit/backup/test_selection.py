@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.archive.identity import Identity
-from crdtkv.archive.ledger import Gap, Ledger, Series, Source
+from crdtkv.archive.ledger import Gap, Ledger, Rollback, Series, Source
 from crdtkv.backup.archive_objects import Archive, bases_of
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import BucketCopy
@@ -103,6 +103,16 @@ def test_a_backup_between_a_loss_and_its_restore_is_not_the_latest_and_displaces
     repository = stored(of(REAL, 1), of(new, 2))
     with pytest.raises(ConfigError, match=r"keys of bucket orders.*before that, pass --name at1"):
         latest(repository, Purpose(new, rebuilds=True))
+    assert Pruning(repository, Retention(), 1e9).expired == []
+
+
+def test_a_backup_after_a_rollback_that_only_the_archiver_saw_is_not_the_latest(stored):
+    in_turn, together = [Rollback(ms(n), ms(n + 1), "eu") for n in (2, 3, 4)], [Rollback(ms(2), ms(3), "eu")] * 3
+    repository = stored(of(REAL, 1), of(REAL, 6), ledger=archived(7, identity=REAL, rollbacks=in_turn))
+    assert latest(repository, REBUILDING) == "at6"
+    stored(ledger=archived(7, identity=REAL, rollbacks=together))
+    with pytest.raises(ConfigError, match=r"rolled back.*before that, pass --name at1"):
+        latest(repository, REBUILDING)
     assert Pruning(repository, Retention(), 1e9).expired == []
 
 

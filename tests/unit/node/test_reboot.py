@@ -100,7 +100,8 @@ def test_a_second_rollback_to_the_same_snapshots_is_exposed_too():
         assert all(world.cores[name].parts.replica.incarnation != world.incarnations[name] for name in US)
 
 
-def test_an_archive_survives_reboots_but_notes_a_rollback_that_no_node_can_see():
+@pytest.mark.parametrize("reboots", [0, 1])
+def test_an_archive_survives_reboots_but_notes_a_rollback_that_no_node_can_see(reboots):
     world, ledger = Machines(), Ledger(cluster="shop", run="1")
 
     def losses():
@@ -114,10 +115,11 @@ def test_an_archive_survives_reboots_but_notes_a_rollback_that_no_node_can_see()
 
     losses()
     copies = world.copies(NAMES)
-    world.restart(NAMES)
-    assert losses() == []
+    world.restart(NAMES * reboots)
+    assert (losses(), ledger.rollbacks) == ([], [])
     world.restart(NAMES, copies)
-    assert "us-1 may not have published all its writes" in losses()
+    assert "us-1 has an older or an empty disk" in losses()
+    assert len(ledger.rollbacks) == len(NAMES)
 
 
 def test_a_node_in_doubt_vouches_for_no_time_on_its_old_chain():
