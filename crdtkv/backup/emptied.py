@@ -6,7 +6,6 @@ backups show only that enough disks were exchanged for that. So this is a reason
 Nodes that go back to snapshots together with all their witnesses keep their disks' names. Only an archiver sees that.
 """
 
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -37,24 +36,14 @@ def emptied_in(line: Timeline, timelines: Sequence[Timeline]) -> Iterator[Emptie
         repaired = {*newest.restored_buckets, *newest.dropped_buckets}
         if not newest.identity.has_other_life_than(before.identity):
             repaired.difference_update(before.restored_buckets or ())
-        survivors = [*_survivors(line, before, after)]
+        forks = [one for one in line.forks if before.period_ms[0] < one.until_ms and one.at_ms < after.period_ms[1]]
         lost = [
             name
             for name, one in before.buckets.items()
-            if _may_be_lost(one.options, before, after)
-            or (one.is_included and any(not any(map(one.options.placement.includes, some)) for some in survivors))
+            if _may_be_lost(one.options, before, after) or any(fork.concerns(one.options) for fork in forks)
         ]
         if buckets := [name for name in lost if name not in repaired]:
             yield Emptied(before, buckets)
-
-
-def _survivors(line: Timeline, before: Manifest, after: Manifest) -> Iterator[list[str]]:
-    """Yield for each rollback between two backups the data centers in which most nodes were not part of it."""
-    for rollbacks in line.rollbacks:
-        for first in rollbacks:
-            if before.period_ms[0] <= first.until_ms and first.from_ms <= after.period_ms[1]:
-                nodes = Counter(one.datacenter for one in rollbacks if one.from_ms <= first.from_ms < one.until_ms)
-                yield [name for name, disks in before.identity.disks.items() if 2 * nodes[name] <= len(disks)]
 
 
 def _may_be_lost(bucket: BucketConfig, before: Manifest, after: Manifest) -> bool:

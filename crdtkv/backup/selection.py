@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 
 from crdtkv.archive.accounting import SKEW_MS
+from crdtkv.archive.forks import branch_of
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.archive_objects import ledgers_at
 from crdtkv.backup.emptied import emptied_in
@@ -94,6 +95,8 @@ class Selection:
         if at_ms is None and found and not self._purpose.only_checks and (newer := self._after(found, backups)):
             self._note(f"backup {newer.name} is later than the end of the archive, so it is the latest data")
             return Selected(newer)
+        if at_ms is None and found:
+            found = self._before_forks(found)
         source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)
         if at_ms is None and not may_be_incomplete:
             self._check_end(found, chosen_ms)
@@ -102,10 +105,15 @@ class Selection:
         self._note(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
         return Selected(next(one for one in backups if one.name == source.base.name), source, chosen_ms)
 
-    def entries_after(self, at_ms: int, skip: Skip | None) -> Iterator[tuple[bytes, bytes]]:
-        """Yield all that was archived after a time of the cluster that the command writes to."""
+    def entries_after(self, name: str | None, at_ms: int, skip: Skip | None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield all that was archived after a time: of its cluster, of those that followed, and of the target."""
         own, destination = self._purpose.cluster, self._repository.destination
-        backups = [one for one in self._repository.finished(skip=lambda _: None) if own and one.identity.matches(own)]
+        timelines = timelines_of(self._repository.finished(skip=lambda _: None), [*ledgers_at(destination).values()])
+        backups = [*self.backups_for(name, at_ms)]
+        first = [line for line in timelines if any(one in line.backups for one in backups)]
+        for line in timelines:
+            if line in first or (own and line.identity.matches(own)) or any(map(line.succeeds, first)):
+                backups += line.backups
         for one in {one.archive: one for one in recoverable_at(destination, backups)}.values():
             yield from one.entries_after(at_ms, self._buckets, skip)
 
@@ -127,6 +135,21 @@ class Selection:
             if one.is_complete and not omitted and one.period_ms[0] > ledger.last_ms + replication_ms:
                 return one
         return None
+
+    def _before_forks(self, found: list[Recoverable]) -> list[Recoverable]:
+        """End the changes of each backup at the next rollback. Only the cluster itself has the later ones already."""
+        branches = [one._replace(ledger=branch_of(one.ledger, one.base.began_ms, self._buckets)) for one in found]
+        last, own = max((one.ledger for one in branches), key=lambda one: one.last_ms), self._purpose.cluster
+        if last.last_ms < max(one.ledger.last_ms for one in found):
+            until = shown_time(last.last_ms)
+            if self._purpose.rebuilds and own and not own.matches(last.identity):
+                raise ConfigError(
+                    f"nothing was written: disks were lost or rolled back after {until}, and the cluster went on from "
+                    f"older data. To keep its later writes, first restore a later backup with --name and --at latest. "
+                    f"For the earlier writes, pass --at {until} --allow-incomplete"
+                )
+            self._note(f"disks were lost or rolled back after {until}, so the changes since this backup end there")
+        return branches
 
     def _check_end(self, found: list[Recoverable], exact_ms: int) -> None:
         """Refuse to write the data of the last exact time if an archive has later writes."""

@@ -14,8 +14,9 @@ import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
+from crdtkv.archive.forks import Fork, forks_in
 from crdtkv.archive.identity import Identity
-from crdtkv.archive.ledger import Ledger, Rollback
+from crdtkv.archive.ledger import Ledger
 from crdtkv.archive.spans import spans_of
 from crdtkv.backup.manifest import Manifest
 
@@ -34,8 +35,7 @@ class Timeline:
     first_ms: float = math.inf
     last_ms: int = 0
     archived_ms: int = 0
-    #: By archive.
-    rollbacks: list[list[Rollback]] = field(default_factory=list)
+    forks: list[Fork] = field(default_factory=list)
 
     def newest(self, at_ms: float = math.inf) -> Manifest:
         """Return the newest backup, preferring a complete one from before a time."""
@@ -86,7 +86,7 @@ def timelines_of(manifests: Iterable[Manifest], ledgers: Sequence[Ledger] = ()) 
         if ledger.identity.disks:
             line = entered(ledger.cluster, ledger.identity, ledger.identified_ms, ledger.polled_ms)
             line.archived_ms = max(line.archived_ms, ledger.polled_ms)
-            line.rollbacks.append(ledger.rollbacks)
+            line.forks += forks_in(ledger)
     for one in sorted(manifests, key=lambda one: one.order, reverse=True):  # the newer, the more is recorded
         # An archive of release 0.5.0 has no identity, but no cluster can change all its disks without a gap in it.
         spans = [span for ledger in ledgers if (base := one.as_base(ledger)) for span in spans_of(ledger, base, 0)]

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from crdtkv.archive.identity import Identity
-from crdtkv.backup import backup_files, emptied, key_lives, later_writes, pruning, selection, undeleting
+from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, timelines, undeleting
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.selection import Selection
 from crdtkv.server.backups import Backups
@@ -56,7 +56,7 @@ def restore_omits_deletes():
 
 
 def latest_follows_an_unnoticed_rollback():
-    return replaced(emptied, "_survivors", lambda *_: ())
+    return replaced(timelines, "forks_in", lambda *_: ())
 
 
 def undo_writes_nothing():

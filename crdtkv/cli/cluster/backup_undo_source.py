@@ -75,7 +75,7 @@ class Source:
                         f"the data {RESOLUTION_MS // 1000} s after each time is needed too: {error}"
                     ) from None
             selection = Selection(repository_at(self.places[0]), [self.bucket.name], Purpose(self.identity), complain)
-            index.add_later(selection.entries_after(end_ms, complain if self.allow_incomplete else None))
+            index.add_later(selection.entries_after(self.name, end_ms, complain if self.allow_incomplete else None))
             complain(f"the period is --at {shown_time(start_ms)} --until {shown_time(end_ms)}")
             yield "the changes of that period", lambda work: work.revert(index.changed(), end_ms / 1000)
 

@@ -244,7 +244,7 @@ class Story:
         for node in nodes:
             site.start(node)
         self._accept_losses()
-        done = self._roll_forward(backup, lost_s) if goes_forward else None
+        done = self._roll_forward(backup) if goes_forward else None
 
         def window_of(key):
             if done and forgotten_s(done, key.bucket) > min(windows.values())[0]:
@@ -256,12 +256,12 @@ class Story:
         self.oracle.recovered("snapshots, then restore" if done else "snapshots", done, lost_s, window_of)
         self.oracle.must("create")
 
-    def _roll_forward(self, backup, lost_s):
+    def _roll_forward(self, backup):
         """Restore over disk snapshots, perhaps after the archiver has backed them up."""
         self.machine.sleep(self.random.choice((0, 8)))
-        option, exact = ("--at", iso(lost_s - 2.5)) if self.is_archived else ("--name", backup.name)
-        for source in ("latest", *[exact] * 6):
-            if not (done := self.oracle.run("restore", option, source, "--allow-outdated")).code:
+        changes = ("--at", "latest") if self.is_archived else ()
+        for name in ("latest", *[backup.name] * 6):
+            if not (done := self.oracle.run("restore", "--name", name, *changes, "--allow-outdated")).code:
                 return done
             self._accept_losses()
         raise AssertionError("every restore is refused")

@@ -3,11 +3,12 @@
 import pytest
 
 from crdtkv.archive.identity import Identity
-from crdtkv.archive.ledger import Gap, Ledger, Rollback, Series, Source
+from crdtkv.archive.ledger import BucketState, Gap, Ledger, Rollback, Series, Source
 from crdtkv.backup.archive_objects import Archive, bases_of
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import BucketCopy
 from crdtkv.backup.pruning import Pruning
+from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.repository import Repository
 from crdtkv.backup.retention import Retention
 from crdtkv.backup.selection import Purpose, Selection
@@ -106,11 +107,31 @@ def test_a_backup_between_a_loss_and_its_restore_is_not_the_latest_and_displaces
     assert Pruning(repository, Retention(), 1e9).expired == []
 
 
+def rolled_back(rollbacks):
+    sources = {disk: Source(datacenter="eu", until_ms=0, heard_ms=0) for disk in "abcd"}
+    fields = {"buckets": {"orders": [BucketState(0, 0, {}, False, True)]}, "losses": [Gap(ms(2), ms(5), "older disk")]}
+    return archived(7, identity=REAL, rollbacks=rollbacks, sources=sources, **fields)
+
+
+def test_the_changes_of_a_backup_end_when_the_last_node_goes_back(stored):
+    repository = stored(of(REAL, 1), ledger=rolled_back([Rollback(ms(n), ms(5), "eu") for n in (2, 2, 2, 3)]))
+    own, new = (Selection(repository, (), one, print) for one in (Purpose(REAL, rebuilds=True), REBUILDING))
+    assert own.at([of(REAL, 1)], None, True).at_ms == ms(3) + 3000
+    with pytest.raises(ConfigError, match="went on from older data"):
+        new.at([of(REAL, 1)], None, True)
+
+
+def test_an_undo_on_a_rebuilt_cluster_reads_the_later_changes_of_the_lost_one(stored, monkeypatch):
+    monkeypatch.setattr(Recoverable, "entries_after", lambda self, *_: [self.ledger.identity])
+    repository = stored(of(REAL, 1), of(REBUILT, 5, ["orders"]), ledger=archived(4, identity=REAL))
+    assert [*Selection(repository, (), Purpose(REBUILT), print).entries_after(None, ms(2), None)] == [REAL]
+
+
 def test_a_backup_after_a_rollback_that_only_the_archiver_saw_is_not_the_latest(stored):
     in_turn, together = [Rollback(ms(n), ms(n + 1), "eu") for n in (2, 3, 4)], [Rollback(ms(2), ms(3), "eu")] * 3
-    repository = stored(of(REAL, 1), of(REAL, 6), ledger=archived(7, identity=REAL, rollbacks=in_turn))
+    repository = stored(of(REAL, 1), of(REAL, 6), ledger=rolled_back(in_turn))
     assert latest(repository, REBUILDING) == "at6"
-    stored(ledger=archived(7, identity=REAL, rollbacks=together))
+    stored(ledger=rolled_back(together))
     with pytest.raises(ConfigError, match=r"rolled back.*before that, pass --name at1"):
         latest(repository, REBUILDING)
     assert Pruning(repository, Retention(), 1e9).expired == []
