@@ -6,8 +6,7 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 
 from crdtkv.backup.undo_content import Place, content_at
-from crdtkv.backup.undo_rules import History
-from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.backup.undo_rules import History, is_deleted_again
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
@@ -42,12 +41,11 @@ class Index:
         removed_in = lru_cache(_KEYS_CACHED)(self._removed_in)
         for identity, encoded in entries:
             key = storage_key_of(identity)
-            removed, seen = removed_in(key)
-            for place, part in content_at(Entry.from_bytes(encoded), 0).parts.items() if removed else ():
-                if place in removed and any(not isinstance(dot, Dot) or dot not in seen for dot in part.writes):
-                    removed.remove(place)
-                    row = key, cbor.encode([*place.path]), place.member
-                    self._database.execute("INSERT OR IGNORE INTO rewritten VALUES (?, ?, ?)", row)
+            removed, end = removed_in(key)
+            for place in _rewritten_by(Entry.from_bytes(encoded), removed, end) if removed and end is not None else ():
+                removed.discard(place)
+                row = key, cbor.encode([*place.path]), place.member
+                self._database.execute("INSERT OR IGNORE INTO rewritten VALUES (?, ?, ?)", row)
 
     def changed(self) -> Iterator[tuple[Key, History]]:
         """Yield the keys whose entries are not all equal."""
@@ -59,14 +57,14 @@ class Index:
             rewritten = frozenset(Place(tuple(cbor.decode(path)), member) for path, member in rows)
             yield key, History(e0, e1, e2, e3, rewritten)
 
-    def _removed_in(self, key: bytes) -> tuple[set[Place], CausalContext]:
-        """Return the parts of a key that the window has removed, and its context at the end."""
+    def _removed_in(self, key: bytes) -> tuple[set[Place], Entry | None]:
+        """Return the parts of a key that the window has removed, and its entry at the end."""
         row = self._database.execute("SELECT e0, e2 FROM history WHERE key = ?", (key,)).fetchone()
         if row is None or not row[0] or row[1] is None:
-            return set(), EMPTY
+            return set(), None
         start = Entry.from_bytes(row[0])
         end = Entry.from_bytes(row[1]) if row[1] else Entry.empty(start.type_tag)
-        return content_at(start, 0).parts.keys() - content_at(end, 0).parts.keys(), end.context
+        return content_at(start, 0).parts.keys() - content_at(end, 0).parts.keys(), end
 
     def note(self, identity: bytes, is_saved: bool) -> None:
         """Note that the backup has a key, or that the cluster has."""
@@ -76,6 +74,16 @@ class Index:
         """Yield the noted keys that only the cluster has."""
         for (identity,) in self._database.execute("SELECT identity FROM names GROUP BY 1 HAVING NOT max(is_saved)"):
             yield parse_identity(identity)
+
+
+def _rewritten_by(later: Entry, removed: set[Place], end: Entry) -> list[Place]:
+    if later.is_tombstone and is_deleted_again(end, later.context):
+        return [Place()]
+    return [
+        place
+        for place, part in content_at(later, 0).parts.items()
+        if place in removed and any(not isinstance(dot, Dot) or dot not in end.context for dot in part.writes)
+    ]
 
 
 @contextlib.contextmanager

@@ -26,6 +26,7 @@ class History(NamedTuple):
     """A key at the start and the end of a window, and after the `RESOLUTION_MS` by which each may lag.
 
     The window has removed the `rewritten` parts, and they were written after it. A second removal leaves no other sign.
+    The place of the whole key is among them if that was deleted again; the cluster may no longer have the tombstone.
     """
 
     start: Entry
@@ -70,7 +71,8 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
     damaged = (start.differences(end) | good.differences(bad)) & now.differences(good)
     undone = {place for place in damaged if now.continues(bad, place) or now.continues(end, place)}
     undone -= history.rewritten
-    if not now.parts and not is_big and _is_deleted_since(history.end, bad, seen):
+    is_deleted = bad.parts or Place() in history.rewritten or is_deleted_again(history.end, seen)
+    if not now.parts and not is_big and is_deleted:
         undone.clear()
     if is_past(content_at(history.start, 0).cutoff, now_s) and not now.equals(bad):
         undone.clear()  # the key would have expired, but is in use: its old parts are no damage
@@ -103,9 +105,9 @@ def _doubts(option: str, before: Content, after: Content, wanted: Content, other
     return [f"{line} close to {option}" for line in lines]
 
 
-def _is_deleted_since(end: Entry, bad: Content, seen: CausalContext) -> bool:
+def is_deleted_again(end: Entry, seen: CausalContext) -> bool:
     """Judge an absent key. Nodes also advance a context, when they prune traces or remove expired values."""
-    return bool(bad.parts) or (end.is_tombstone and end.type_tag not in TRACED and not end.context.descends(seen))
+    return end.is_tombstone and end.type_tag not in TRACED and not end.context.descends(seen)
 
 
 def _is_begun(place: Place, now: Content, good: Content) -> bool:

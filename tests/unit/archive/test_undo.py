@@ -216,6 +216,21 @@ async def test_a_repeat_does_not_bring_back_what_was_removed_again(kv, operator)
     assert (await kv.set("roles").members(), await kv.map("user").keys()) == ({"guest"}, [])
 
 
+async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
+    saved = []
+    for is_deleted in (False, True, True):
+        await kv.put("k", 1)
+        await kv.set("k").add(1)
+        if is_deleted:
+            await kv.delete("k")
+            await kv.set("k").delete()
+        saved.append(await operator.save())
+    good, bad, again = saved
+    async with crdtkv.embedded() as rebuilt:
+        assert await Operator(local=rebuilt).revert(good, bad, later=again) == {"kept": 2}
+        assert await Operator(local=rebuilt).revert(good, bad, later=bad) == {"written": 2}
+
+
 async def test_a_repeat_keeps_later_writes_that_look_like_the_damage(kv, operator):
     await kv.put("k", 1)
     await kv.set("k").add(1, 2)
