@@ -14,10 +14,9 @@ from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 
 class Fork(NamedTuple):
-    """Most nodes of all data centers but the `survivors` went back at once. The last of them was heard `at_ms`."""
+    """Most nodes of all data centers but the `survivors` went back at once. The first branch ends at `end_ms`."""
 
-    at_ms: int
-    until_ms: int
+    end_ms: int
     survivors: list[str]
 
     def concerns(self, bucket: BucketConfig) -> bool:
@@ -33,14 +32,14 @@ def forks_in(ledger: Ledger) -> Iterator[Fork]:
         nodes, until_ms = Counter(one.datacenter for one in silent), min([one.until_ms for one in silent], default=0)
         survivors = [name for name, size in sizes.items() if 2 * nodes[name] <= size]
         if len(survivors) < len(sizes) and not any(at_ms < one.from_ms < until_ms for one in ledger.rollbacks):
-            yield Fork(at_ms, until_ms, survivors)
+            yield Fork(min(at_ms + RESOLUTION_MS, until_ms), survivors)  # with the writes since the last reports
 
 
 def branch_of(ledger: Ledger, began_ms: int, selected: Collection[str]) -> Ledger:
     """Return an archive up to the first fork of some buckets (all) after a time."""
     for fork in forks_in(ledger):
-        end_ms = min(fork.at_ms + RESOLUTION_MS, fork.until_ms)  # with the writes since the last reports
-        states = [one for name, one in ledger.buckets_at(0, fork.at_ms).items() if name in selected or not selected]
+        end_ms = fork.end_ms
+        states = [one for name, one in ledger.buckets_at(0, end_ms - 1).items() if name in selected or not selected]
         buckets = [BucketConfig(**one.options) for one in states if one.options is not None]
         if began_ms < end_ms and any(map(fork.concerns, buckets)):
             series = [one.model_copy(update={"last_ms": min(one.last_ms, end_ms)}) for one in ledger.series]

@@ -36,7 +36,7 @@ def emptied_in(line: Timeline, timelines: Sequence[Timeline]) -> Iterator[Emptie
         repaired = {*newest.restored_buckets, *newest.dropped_buckets}
         if not newest.identity.has_other_life_than(before.identity):
             repaired.difference_update(before.restored_buckets or ())
-        forks = [one for one in line.forks if before.period_ms[0] < one.until_ms and one.at_ms < after.period_ms[1]]
+        forks = [one for one in line.forks if before.period_ms[0] < one.end_ms <= after.period_ms[0]]
         lost = [
             name
             for name, one in before.buckets.items()

@@ -84,8 +84,8 @@ def is_behind(present: Entry, saved: Entry) -> bool:
 
 
 def may_end_unseen(present: Entry, ended: Entry, is_anew: bool) -> bool:
-    """Return whether a merge may remove values that an ended entry has not seen: by its cutoff, or by its rank."""
-    if ended.cutoffs and not ended.context.descends(present.context):
+    """Return whether a merge may undo writes that an ended entry has not seen, such as a renewal or a lower rank."""
+    if not ended.context.descends(present.context) and (ended.cutoffs or present.merge(ended).is_tombstone):
         return True
     return is_anew and all(is_conditional(actor) for actor in writers_in(present.context))
 

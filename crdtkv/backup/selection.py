@@ -145,8 +145,8 @@ class Selection:
             if self._purpose.rebuilds and own and not own.matches(last.identity):
                 raise ConfigError(
                     f"nothing was written: disks were lost or rolled back after {until}, and the cluster went on from "
-                    f"older data. To keep its later writes, first restore a later backup with --name and --at latest. "
-                    f"For the earlier writes, pass --at {until} --allow-incomplete"
+                    f"older data. Choose one history: --at {until} --allow-incomplete, or a later backup with --name. "
+                    "Take what you need of the other with `backup export`"
                 )
             self._note(f"disks were lost or rolled back after {until}, so the changes since this backup end there")
         return branches

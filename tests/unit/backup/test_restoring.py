@@ -192,13 +192,14 @@ async def test_a_delete_of_the_backup_is_sent_only_to_an_earlier_version(kind, w
             assert bool((await kv.of_type(kind, "k").entry()).value) == is_there
 
 
-async def test_a_delete_of_the_backup_keeps_what_was_added_since():
+@pytest.mark.parametrize(("call", "members", "listed"), [(("add", 2), {2}, 0), (("expire", 600), {1}, 1)])
+async def test_a_delete_of_the_backup_keeps_what_was_written_since(call, members, listed):
     earlier, later = await versions_of("set", ADD, DELETE)
     async with crdtkv.embedded() as kv:
         await set_aside_by_restore(kv, earlier)
-        await kv.set("k").add(2)
-        await set_aside_by_restore(kv, later)
-        assert set(await kv.set("k").value()) == {2}
+        await getattr(kv.set("k"), call[0])(call[1])
+        assert await set_aside_by_restore(kv, later) == listed
+        assert set(await kv.set("k").value()) == members
 
 
 @every_kind

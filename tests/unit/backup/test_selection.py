@@ -121,6 +121,11 @@ def test_the_changes_of_a_backup_end_when_the_last_node_goes_back(stored):
         new.at([of(REAL, 1)], None, True)
 
 
+def test_a_restored_bucket_is_not_taken_for_lost_because_the_archiver_resumed_later(stored):
+    backups = of(REAL, 1), of(REAL, 4, ["orders"]), of(REAL, 6, ["orders"])
+    assert latest(stored(*backups, ledger=rolled_back([Rollback(ms(2), ms(5), "eu")] * 4)), REBUILDING) == "at6"
+
+
 def test_an_undo_on_a_rebuilt_cluster_reads_the_later_changes_of_the_lost_one(stored, monkeypatch):
     monkeypatch.setattr(Recoverable, "entries_after", lambda self, *_: [self.ledger.identity])
     repository = stored(of(REAL, 1), of(REBUILT, 5, ["orders"]), ledger=archived(4, identity=REAL))
