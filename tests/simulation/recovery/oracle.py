@@ -204,7 +204,9 @@ def _perhaps(change):
 
 
 def _lists(process, key, label="[a-z ]+"):
-    return re.search(rf"^crdtkv: {label}: {re.escape(repr(key))}\b", process.output["stderr"], re.MULTILINE)
+    """Find a line that excuses a key. One that says what was brought back is held to that."""
+    line = rf"^crdtkv: {label}: {re.escape(repr(key))}\b(?![^;\n]*brought back)"
+    return re.search(line, process.output["stderr"], re.MULTILINE)
 
 
 def _spans_in(listed, backups):

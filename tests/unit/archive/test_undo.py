@@ -216,6 +216,22 @@ async def test_a_repeat_does_not_bring_back_what_was_removed_again(kv, operator)
     assert (await kv.set("roles").members(), await kv.map("user").keys()) == ({"guest"}, [])
 
 
+async def test_what_comes_back_is_listed_if_a_later_remove_may_have_named_it(kv, operator):
+    revoked, extended = kv.set("revoked"), kv.set("extended")
+    for roles in (revoked, extended):
+        await roles.add("admin", "guest")
+    good = await operator.save()
+    for roles in (revoked, extended):
+        await roles.remove("admin")
+    bad = await operator.save()
+    await revoked.remove("admin")
+    await extended.add("editor", "author")
+    await operator.revert(good, bad)
+    assert operator.lines == [
+        "uncertain: default/set/revoked: member 'admin': brought back, but may have been removed again"
+    ]
+
+
 async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
     saved = []
     for is_deleted in (False, True, True):
@@ -412,7 +428,9 @@ async def test_an_interrupted_key_expires_and_a_second_run_completes_it(kv, oper
             was_killed, writes_left = writes_left < 0, -1
             await (operator.revert(saved, bad) if has_window else operator.undo("run", saved))
             after = await handle.entry()
-            assert (after.value, operator.lines) == (before.value, []), (kind, writes)
+            # The first run sets the expiry repeatedly, which the second cannot tell from removes.
+            lines = [line for line in operator.lines if not (has_window and "brought back" in line)]
+            assert (after.value, lines) == (before.value, []), (kind, writes)
             assert await cutoff_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), kind
             if not was_killed:
                 break
