@@ -6,7 +6,7 @@ import pytest_asyncio
 from crdtkv.errors import Forbidden
 from tests.unit.resp.in_memory import Gateway
 
-pytestmark = pytest.mark.asyncio
+pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
 
 
 @pytest_asyncio.fixture
