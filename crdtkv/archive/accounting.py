@@ -7,6 +7,7 @@ which is a *loss*. So is whatever else leaves writes unaccounted for. Only a lat
 A message whose writes had waited longer than the resolution shows a *delay*, which concerns only the times within it.
 """
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from functools import reduce
 from typing import Any, NamedTuple
@@ -87,6 +88,7 @@ class Round:
         self._now_ms = max([one.now_ms for one in self.reports.values()], default=ledger.polled_ms)
         if self._now_ms >= ledger.polled_ms - SKEW_MS:  # a loss then lasts until the clocks have caught up
             self._now_ms = max(self._now_ms, ledger.polled_ms)
+        self._sizes = dict(Counter(one.datacenter for one in ledger.sources.values()))
         self.causes: list[str] = []
 
     def enter(self, messages: Sequence[Arrived], drained: Collection[str]) -> list[Change]:
@@ -165,7 +167,8 @@ class Round:
                 continue
             report = reports[node]
             if any(report.runs.get(run, 0) < count for run, count in source.runs.items()):
-                ledger.rollbacks = [*ledger.rollbacks, Rollback(source.heard_ms, self._now_ms, datacenter)][-GAPS_MAX:]
+                rollback = Rollback(source.heard_ms, self._now_ms, datacenter, self._sizes)
+                ledger.rollbacks = [*ledger.rollbacks, rollback][-GAPS_MAX:]
                 self._lose(source.until_ms, f"{node} has an older or an empty disk")
                 source.chain, source.subjects = report.chain, {}
             elif report.chain != source.chain:

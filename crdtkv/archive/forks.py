@@ -26,8 +26,7 @@ class Fork(NamedTuple):
 
 def forks_in(ledger: Ledger) -> Iterator[Fork]:
     """Yield the forks of an archive in order."""
-    sizes = Counter(one.datacenter for one in ledger.sources.values())
-    for at_ms in sorted({one.from_ms for one in ledger.rollbacks}):
+    for at_ms, sizes in sorted({one.from_ms: one.sizes for one in ledger.rollbacks}.items()):
         silent = [one for one in ledger.rollbacks if one.from_ms <= at_ms < one.until_ms]
         nodes, until_ms = Counter(one.datacenter for one in silent), min([one.until_ms for one in silent], default=0)
         survivors = [name for name, size in sizes.items() if 2 * nodes[name] <= size]

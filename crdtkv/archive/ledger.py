@@ -28,6 +28,8 @@ class Rollback(NamedTuple):
     from_ms: int
     until_ms: int
     datacenter: str
+    #: How many nodes each data center had then.
+    sizes: dict[str, int]
 
 
 class Position(NamedTuple):

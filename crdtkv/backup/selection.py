@@ -6,6 +6,7 @@ silence: once applications have written to a rebuilt bucket, no second restore c
 
 import math
 from collections.abc import Callable, Collection, Iterator
+from functools import cached_property
 from typing import NamedTuple
 
 from crdtkv.archive.accounting import SKEW_MS
@@ -16,7 +17,7 @@ from crdtkv.backup.emptied import emptied_in
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.recovery import Recoverable, choose, recoverable_at, recoverable_in
 from crdtkv.backup.repository import LATEST, Repository, Skip
-from crdtkv.backup.timelines import in_service, timelines_of
+from crdtkv.backup.timelines import Timeline, in_service, timelines_of
 from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError
 from crdtkv.wire.archive_marks import RESOLUTION_MS
@@ -63,7 +64,7 @@ class Selection:
         if name not in (None, LATEST):
             return [self._repository.manifest(name)]
         destination, until_ms = self._repository.destination, math.inf if at_ms is None else at_ms
-        timelines = timelines_of(self._repository.finished(self._note), [*ledgers_at(destination, self._note).values()])
+        timelines = self._timelines
         if len(clusters := sorted({one.cluster for one in timelines})) > 1:
             raise ConfigError(f"{destination.shown} has backups of {', '.join(clusters)}: pass --name with a full name")
         if not timelines:
@@ -98,6 +99,7 @@ class Selection:
         if at_ms is None and found:
             found = self._before_forks(found)
         source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)
+        self._check_branch(source, chosen_ms)
         if at_ms is None and not may_be_incomplete:
             self._check_end(found, chosen_ms)
             if self._purpose.rebuilds:  # the writes since the nodes' last reports
@@ -107,8 +109,7 @@ class Selection:
 
     def entries_after(self, name: str | None, at_ms: int, skip: Skip | None) -> Iterator[tuple[bytes, bytes]]:
         """Yield all that was archived after a time: of its cluster, of those that followed, and of the target."""
-        own, destination = self._purpose.cluster, self._repository.destination
-        timelines = timelines_of(self._repository.finished(skip=lambda _: None), [*ledgers_at(destination).values()])
+        own, destination, timelines = self._purpose.cluster, self._repository.destination, self._timelines
         backups = [*self.backups_for(name, at_ms)]
         first = [line for line in timelines if any(one in line.backups for one in backups)]
         for line in timelines:
@@ -125,6 +126,11 @@ class Selection:
         found = recoverable_in(ledgers_at(self._repository.destination, lambda _: None), [backup])
         last_ms = max([one.ledger.last_ms for one in found], default=0)
         return last_ms if last_ms > backup.period_ms[1] + RESOLUTION_MS else 0
+
+    @cached_property
+    def _timelines(self) -> list[Timeline]:
+        backups = self._repository.finished(self._note)
+        return timelines_of(backups, [*ledgers_at(self._repository.destination, self._note).values()])
 
     def _after(self, found: list[Recoverable], backups: list[Manifest]) -> Manifest | None:
         """Return the newest backup that has all that the archives have, if any."""
@@ -150,6 +156,22 @@ class Selection:
                 )
             self._note(f"disks were lost or rolled back after {until}, so the changes since this backup end there")
         return branches
+
+    def _check_branch(self, source: Recoverable, at_ms: int) -> None:
+        """Refuse to write a merge of the histories before and after a rollback."""
+        end_ms = branch_of(source.ledger, source.base.began_ms, self._buckets).last_ms
+        if end_ms >= min(at_ms, source.ledger.last_ms):
+            return
+        problem = (
+            f"disks were lost or rolled back after {shown_time(end_ms)}, and the cluster went on from older data, so "
+            f"the changes since backup {source.base.name} mix two histories"
+        )
+        if self._purpose.cluster:
+            raise ConfigError(
+                f"nothing was written: {problem}. Pass that time or a later backup, or review the mixture with "
+                "`backup export`"
+            )
+        self._note(problem)
 
     def _check_end(self, found: list[Recoverable], exact_ms: int) -> None:
         """Refuse to write the data of the last exact time if an archive has later writes."""

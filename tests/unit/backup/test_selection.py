@@ -23,6 +23,7 @@ def cluster(disks, address, life):
 
 REAL, CLONE = cluster("abcd", "main:1", "1"), cluster("abcd", "spare:1", "1")
 SPARE, REBUILT = cluster("efgh", "spare:1", "2"), cluster("ijkl", "main:1", "3")
+FOUR = {"eu": 4}
 READING, REBUILDING = Purpose(), Purpose(cluster("wxyz", "main:1", "4"), rebuilds=True)
 
 
@@ -108,22 +109,26 @@ def test_a_backup_between_a_loss_and_its_restore_is_not_the_latest_and_displaces
 
 
 def rolled_back(rollbacks):
-    sources = {disk: Source(datacenter="eu", until_ms=0, heard_ms=0) for disk in "abcd"}
+    """Since then, the cluster has grown by a data center."""
+    sources = {disk: Source(datacenter="eu" if disk < "e" else "us", until_ms=0, heard_ms=0) for disk in "abcde"}
     fields = {"buckets": {"orders": [BucketState(0, 0, {}, False, True)]}, "losses": [Gap(ms(2), ms(5), "older disk")]}
     return archived(7, identity=REAL, rollbacks=rollbacks, sources=sources, **fields)
 
 
 def test_the_changes_of_a_backup_end_when_the_last_node_goes_back(stored):
-    repository = stored(of(REAL, 1), ledger=rolled_back([Rollback(ms(n), ms(5), "eu") for n in (2, 2, 2, 3)]))
+    repository = stored(of(REAL, 1), ledger=rolled_back([Rollback(ms(n), ms(5), "eu", FOUR) for n in (2, 2, 2, 3)]))
     own, new = (Selection(repository, (), one, print) for one in (Purpose(REAL, rebuilds=True), REBUILDING))
     assert own.at([of(REAL, 1)], None, True).at_ms == ms(3) + 3000
     with pytest.raises(ConfigError, match="went on from older data"):
         new.at([of(REAL, 1)], None, True)
+    assert new.at([of(REAL, 1)], ms(3) + 3000, True).changes
+    with pytest.raises(ConfigError, match="mix two histories"):
+        new.at([of(REAL, 1)], ms(6), True)
 
 
 def test_a_restored_bucket_is_not_taken_for_lost_because_the_archiver_resumed_later(stored):
     backups = of(REAL, 1), of(REAL, 4, ["orders"]), of(REAL, 6, ["orders"])
-    assert latest(stored(*backups, ledger=rolled_back([Rollback(ms(2), ms(5), "eu")] * 4)), REBUILDING) == "at6"
+    assert latest(stored(*backups, ledger=rolled_back([Rollback(ms(2), ms(5), "eu", FOUR)] * 4)), REBUILDING) == "at6"
 
 
 def test_an_undo_on_a_rebuilt_cluster_reads_the_later_changes_of_the_lost_one(stored, monkeypatch):
@@ -133,7 +138,10 @@ def test_an_undo_on_a_rebuilt_cluster_reads_the_later_changes_of_the_lost_one(st
 
 
 def test_a_backup_after_a_rollback_that_only_the_archiver_saw_is_not_the_latest(stored):
-    in_turn, together = [Rollback(ms(n), ms(n + 1), "eu") for n in (2, 3, 4)], [Rollback(ms(2), ms(3), "eu")] * 3
+    in_turn, together = (
+        [Rollback(ms(n), ms(n + 1), "eu", FOUR) for n in (2, 3, 4)],
+        [Rollback(ms(2), ms(3), "eu", FOUR)] * 3,
+    )
     repository = stored(of(REAL, 1), of(REAL, 6), ledger=rolled_back(in_turn))
     assert latest(repository, REBUILDING) == "at6"
     stored(ledger=rolled_back(together))
