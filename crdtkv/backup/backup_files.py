@@ -258,7 +258,7 @@ class Backup(NamedTuple):
         """
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
         plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
-        horizon_ms = cache(lambda bucket: max(node.horizon_ms(bucket) for node in self.nodes))
+        horizon_ms = cache(self.horizon_ms)
         kind, type_tag = b"", ""  # bucket and type of the last key
         for storage_key, versions in _by_key(self.sources(start)):
             identity = identity_in(storage_key)
@@ -275,6 +275,10 @@ class Backup(NamedTuple):
                 entry = joined([one for row in sorted(versions) for one in self.lives_in(row, horizon_ms(key.bucket))])
             if with_tombstones or entry.expires_at != 0:
                 yield identity, entry
+
+    def horizon_ms(self, bucket: str) -> int:
+        """Return the time before which the deletes of a bucket may have left no tombstone in it; 0 if there is none."""
+        return max(node.horizon_ms(bucket) for node in self.nodes)
 
     def sources(self, start: bytes) -> list[Iterator[list[Row]]]:
         """Return all that `read` merges from a storage key on, as `NodeBackup.read` does."""

@@ -23,11 +23,12 @@ share an actor too, and are merged only on request.
 """
 
 from bisect import bisect_right
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
 from typing import NamedTuple
 
 from crdtkv.backup.key_lives import is_conditional
 from crdtkv.backup.refusing import level_for
+from crdtkv.backup.undo_content import content_at, traceless_writes
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
 from crdtkv.client.client import Client
@@ -38,12 +39,13 @@ from crdtkv.client.scanning import PAGE_ROWS
 from crdtkv.crdt.cutoffs import FOREVER, covered_by, cutoff_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
-from crdtkv.ids import is_shared
-from crdtkv.ring.token import TOKEN_BYTES, bucket_in, partition_in, storage_key_of
+from crdtkv.ids import is_shared, parse_identity
+from crdtkv.ring.token import TOKEN_BYTES, partition_in, storage_key_of
 from crdtkv.transfer import cluster_time
 
 #: In these types, equal entries may hide a loss: the same increment in each of two copies should count twice.
 _ADDING = ("counter", "board", "map")
+_WITH_REMOVES = ("set", "rwset", "board", "map")
 _INSPECTED_AT_ONCE = 64
 
 
@@ -62,6 +64,10 @@ class BucketsSince(NamedTuple):
     is_sole: bool = False
     #: Those that have had the keys of the backup, and whose horizon has passed it.
     outdated: frozenset[str] = frozenset()
+    #: Those that an earlier restore has filled, perhaps with later data. It has copied no tombstones.
+    restored: frozenset[str] = frozenset()
+    #: Those that may have older data than the backup, which lacks their collected tombstones.
+    collected: frozenset[str] = frozenset()
 
 
 class Compared(NamedTuple):
@@ -70,6 +76,14 @@ class Compared(NamedTuple):
     kept: set[bytes]
     doubted: set[bytes]
     behind: set[bytes]
+    #: Those that have any entry, and those whose merge `may_undo_removes`.
+    stored: set[bytes]
+    mixed: set[bytes]
+
+    @classmethod
+    def nothing(cls) -> "Compared":
+        """Return empty sets."""
+        return cls(set(), set(), set(), set(), set())
 
 
 def has_ended(saved: Entry) -> bool:
@@ -106,6 +120,17 @@ def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool =
 def may_be_later_life(present: Entry, saved: Entry) -> bool:
     """Return whether a key with parts may have been collected since its backup, if the horizon allows that."""
     return present.type_tag not in SINGLE_VALUES and are_unrelated(present.context, saved.context)
+
+
+def may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> bool:
+    """Return whether a merge may show parts that were removed unseen, or deleted in another life of the key."""
+    if present.type_tag in SINGLE_VALUES or present.context.descends(saved.context) or has_ended(saved):
+        return False
+    if may_be_other_life and are_unrelated(present.context, saved.context):
+        return True
+    if present.type_tag not in _WITH_REMOVES or saved.context.descends(present.context):
+        return False
+    return traceless_writes(saved.context, present.context, content_at(present, 0)) > 0
 
 
 def revives(entry: Entry, other: Entry, now: HybridTimestamp) -> bool:
@@ -164,46 +189,50 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
 async def compared_in(
     client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, merges_all: bool, timeout_s: float
 ) -> Compared:
-    """Compare entries of one bucket and partition with a data center.
-
-    A scan shows tombstones, and covers a page of a backup in about one request. Raises the errors of a read.
-    """
-    executor, keys = executor_of(client), sorted(map(storage_key_of, saved))
-    partition = partition_in(keys[0], client.topology.partitions)
-    prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in saved})
-    bucket = bucket_in(keys[0]).decode()
+    """Compare entries of one bucket and partition with a data center. Raises the errors of a read."""
+    bucket, found = parse_identity(next(iter(saved))).bucket, Compared.nothing()
     with_cutoffs: dict[bytes, Entry] = {}
+    async for identity, encoded in _stored_in(client, saved, timeout_s):
+        entry = saved[identity]
+        found.stored.add(identity)
+        if entry.to_bytes() == encoded:
+            if since.may_have_forked and entry.type_tag in _ADDING and has_shared_actor(entry):
+                found.doubted.add(identity)
+            continue
+        present = Entry.from_bytes(encoded)
+        if is_behind(present, entry):
+            found.behind.add(identity)
+        elif has_ended(entry):
+            continue
+        if may_undo_removes(present, entry, bucket in since.restored or bucket in since.collected):
+            found.mixed.add(identity)
+        if since.may_have_forked and may_share_dots(present.context, entry.context):
+            (found.doubted if present == cluster_time.visible(entry) else found.kept).add(identity)
+        elif _must_stay(present, entry, bucket, since, merges_all):
+            found.kept.add(identity)
+        elif not merges_all and entry.cutoffs and not present.context.descends(entry.context):
+            with_cutoffs[identity] = entry
+    found.kept.update(await _outlasting_in(client, with_cutoffs))
+    return found
+
+
+async def _stored_in(client: Client, wanted: Collection[bytes], timeout_s: float) -> AsyncIterator[tuple[bytes, bytes]]:
+    """Yield identities and entries. A scan shows tombstones, and covers a page of a backup in about one request."""
+    executor, keys, after = executor_of(client), sorted(map(storage_key_of, wanted)), b""
+    partition = partition_in(keys[0], client.topology.partitions)
+    prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in wanted})
     pages: list[Page] = []
-    kept: set[bytes] = set()
-    doubted, behind, after = set(), set(), b""
     while keys:
         after, limit = max(after, keys[0][:TOKEN_BYTES]), min(2 * len(keys), PAGE_ROWS)
         scan = PartitionScan(partition, prefixes, limit, level_for(client), timeout_s, executor.observations, after, 0)
         await executor.host.run(scan, pages.append)
         page = pages.pop()
-        for identity, encoded in page.rows:
-            entry = saved.get(identity)
-            if entry is None:
-                continue
-            if entry.to_bytes() == encoded:
-                if since.may_have_forked and entry.type_tag in _ADDING and has_shared_actor(entry):
-                    doubted.add(identity)
-                continue
-            present = Entry.from_bytes(encoded)
-            if is_behind(present, entry):
-                behind.add(identity)
-            elif has_ended(entry):
-                continue
-            if since.may_have_forked and may_share_dots(present.context, entry.context):
-                (doubted if present == cluster_time.visible(entry) else kept).add(identity)
-            elif _must_stay(present, entry, bucket, since, merges_all):
-                kept.add(identity)
-            elif not merges_all and entry.cutoffs and not present.context.descends(entry.context):
-                with_cutoffs[identity] = entry
+        for row in page.rows:
+            if row[0] in wanted:
+                yield row
         if page.end is None:
             break
         after, keys = page.end, keys[bisect_right(keys, page.end) :]
-    return Compared(kept | await _outlasting_in(client, with_cutoffs), doubted, behind)
 
 
 def _must_stay(present: Entry, saved: Entry, bucket: str, since: BucketsSince, merges_all: bool) -> bool:

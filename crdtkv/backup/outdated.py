@@ -30,10 +30,14 @@ class Outdated(NamedTuple):
         )
 
 
+def horizon_in(statuses: Statuses, bucket: str) -> int:
+    """Return the latest horizon of a bucket at any node, in Unix milliseconds."""
+    return max([node.tombstones.horizons_ms.get(bucket, 0) for _, _, node in answering(statuses)], default=0)
+
+
 def outdated_in(statuses: Statuses, buckets: Iterable[str], made_at_s: float) -> dict[str, Outdated]:
     """Return those of some buckets whose horizon is after a backup, according to any node."""
-    told = [node.tombstones.horizons_ms for _, _, node in answering(statuses)]
-    horizons_s = {name: max([one.get(name, 0) for one in told], default=0) / 1000 for name in sorted(buckets)}
+    horizons_s = {name: horizon_in(statuses, name) / 1000 for name in sorted(buckets)}
     return {name: Outdated(name, made_at_s, at_s) for name, at_s in horizons_s.items() if at_s > made_at_s}
 
 

@@ -5,6 +5,8 @@ in every data center. It is valid only for the same copies, selection and placem
 documents, which name every disk. The file holds a fingerprint of all that, and is ignored if the fingerprint differs.
 
 The file is only a shortcut. If it is missing, damaged or cannot be written, a restore sends everything.
+
+An empty file beside it says that the cluster had older data (`leftovers`), which the next attempt may no longer see.
 """
 
 import contextlib
@@ -44,6 +46,8 @@ class RestoreProgress:
         #: By the number of a page that is done out of turn: where to continue once all before it are done.
         self._ahead: dict[int, bytes] = {}
         self._has_failed = False
+        self._marker = self._path.with_suffix(".older")
+        self.has_met_older_data = os.path.exists(self._marker)
 
     def begin(self, topologies: Iterable[Topology], placements: object) -> bytes:
         """Return the storage key from which to restore into the data centers with these documents."""
@@ -88,6 +92,19 @@ class RestoreProgress:
         except OSError as error:
             self._can_save = False
             self._tell(f"{self._path.parent}: {error.strerror}: to be able to resume, set XDG_STATE_HOME")
+
+    def note_older_data(self) -> None:
+        """Remember that the cluster had an earlier version of a key."""
+        if not self.has_met_older_data:
+            self.has_met_older_data = True
+            with contextlib.suppress(OSError):
+                self._marker.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                self._marker.touch()
+
+    def forget_older_data(self) -> None:
+        """Note that the user has been told."""
+        with contextlib.suppress(OSError):
+            self._marker.unlink()
 
     def finish(self) -> None:
         """Forget the progress: the next restore sends everything."""

@@ -85,7 +85,7 @@ class Restore:
     """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket.
 
     If it `merges_all`, it also merges keys that were replaced since the backup. `sets_aside` gets each key that may
-    lack writes of the backup afterwards.
+    lack writes of the backup afterwards, and `doubts` each one that may show something deleted, with the reason.
     """
 
     def __init__(
@@ -97,14 +97,16 @@ class Restore:
         merges_all: bool = False,
         sets_aside: Callable[[Key], None] = lambda _: None,
         since: BucketsSince | None = None,
+        doubts: Callable[[Key, str], None] = lambda *_: None,
     ) -> None:
         self.set_aside = 0
         self.failed_buckets: set[str] = set()
-        #: Whether the cluster had an earlier version of any key.
-        self.was_behind = False
+        self._doubts = doubts
         self._sets_aside = sets_aside
         self._since = since or BucketsSince()
         self._emptied = tuple(f"{name}\0".encode() for name in self._since.emptied)
+        forgetful = () if merges_all else self._since.outdated | self._since.restored
+        self._without_deletes = tuple(f"{name}\0".encode() for name in forgetful)
         self._merges_all = merges_all
         self._clients = clients
         self._placements = placements
@@ -121,7 +123,7 @@ class Restore:
 
         async def restore(page: Page) -> None:
             number = progress.page_begun()
-            await self._restore_page(page)
+            await self._restore_page(page, progress.note_older_data)
             progress.page_done(number, page.next_start, self._tally.counts["failed"] > 0)
 
         start = progress.begin([client.topology for client in self._clients.values()], self._placements)
@@ -141,37 +143,48 @@ class Restore:
             if not found[0].startswith(self._emptied):
                 yield found
             else:
-                self._skip(found[1])
+                self._skip(found[1], "expired" if has_ended(found[1]) else SUPERSEDED)
 
-    def _skip(self, entry: Entry) -> None:
+    def _skip(self, entry: Entry, outcome: str) -> None:
         if entry.expires_at != 0:  # tombstones are not counted
-            self._tally.count("expired" if has_ended(entry) else SUPERSEDED)
+            self._tally.count(outcome)
 
-    async def _restore_page(self, page: Page) -> None:
-        size = page.size - sum(len(identity) + entry.size for identity, entry in page.entries if has_ended(entry))
+    async def _restore_page(self, page: Page, note_older_data: Callable[[], None] = lambda: None) -> None:
+        ended = {identity for identity, entry in page.entries if has_ended(entry)}
+        size = page.size - sum(len(identity) + entry.size for identity, entry in page.entries if identity in ended)
         now_s = time.monotonic()
         begins_at = max(self._next_at, now_s)
         self._next_at = begins_at + size / self._bytes_per_s
         await asyncio.sleep(begins_at - now_s)
-        kept, doubted, behind = await self._compared(page.entries)
-        self.was_behind |= bool(behind)
+        kept, doubted, behind, stored, mixed = await self._compared(page.entries)
+        if behind:
+            note_older_data()
         alone: list[tuple[bytes, Entry]] = []
         together: list[tuple[bytes, Entry]] = []
         for identity, entry in page.entries:
-            if identity not in behind and has_ended(entry):
-                self._skip(entry)
+            if identity in ended and identity not in behind:
+                self._skip(entry, "expired")
                 continue
             if identity in kept or identity in doubted:
                 self._put_aside(identity)
             if identity in kept:
                 self._tally.count(SUPERSEDED)
+            elif entry.type_tag == BoundedCounter.type_tag:
+                alone.append((identity, entry))
             else:
-                (alone if entry.type_tag == BoundedCounter.type_tag else together).append((identity, entry))
+                together.append((identity, entry))
+                self._list_if_uncertain(identity, identity in stored, identity in mixed)
         outcomes = await self._outcomes(together) if together else []
         for outcome, count in Counter(filter(None, outcomes)).items():
             self._tally.count(outcome, count)
         alone += [found for found, outcome in zip(together, outcomes, strict=True) if not outcome]
         await for_each(alone, self._restore_alone, min(KEYS_AT_ONCE, len(alone)))
+
+    def _list_if_uncertain(self, identity: bytes, is_stored: bool, is_mixed: bool) -> None:
+        if is_mixed:
+            self._doubts(parse_identity(identity), "merged with other writes, so removed parts may be back")
+        elif not is_stored and identity.startswith(self._without_deletes):
+            self._doubts(parse_identity(identity), "brought back, but may have been deleted since the backup")
 
     def _put_aside(self, identity: bytes) -> None:
         self.set_aside += 1
@@ -184,7 +197,7 @@ class Restore:
             is_checked = not self._merges_all or has_shared_actor(entry) or has_ended(entry)
             if is_checked and entry.type_tag != BoundedCounter.type_tag:
                 by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
-        found = Compared(set(), set(), set())
+        found = Compared.nothing()
         for saved in by_bucket.values():
             try:
                 clients = self._holders(next(iter(saved)))

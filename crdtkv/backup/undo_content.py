@@ -7,10 +7,12 @@ register are one part.
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import Expiries
+from crdtkv.crdt.intents import writers_in
 from crdtkv.crdt.slots import Slots, shown_dots
 from crdtkv.encoding import cbor
 from crdtkv.ids import printable
@@ -89,6 +91,12 @@ def content_of(state: Any, expiries: Expiries, cutoff: Expiry) -> Content:
     """Return the content of a visible state, or of None."""
     parts = {} if state is None or state.is_empty else dict(_parts((), state, expiries))
     return Content(parts, cutoff if parts else None)
+
+
+def traceless_writes(before: CausalContext, seen: CausalContext, now: Content) -> int:
+    """Count the writes since a context that no part shows. No entry says what a remove named."""
+    shown = {dot for part in now.parts.values() for dot in part.writes if isinstance(dot, Dot) and dot not in before}
+    return sum(max(0, seen.highest(actor) - before.highest(actor)) for actor in writers_in(seen)) - len(shown)
 
 
 def _parts(path: FieldPath, state: Any, expiries: Expiries) -> Iterator[tuple[Place, Part]]:

@@ -6,11 +6,9 @@ Contents are always compared as of one time, so an expiry that merely passes is 
 from typing import NamedTuple
 
 from crdtkv.backup.times import shown_time
-from crdtkv.backup.undo_content import Content, Part, Place, content_at
+from crdtkv.backup.undo_content import Content, Part, Place, content_at, traceless_writes
 from crdtkv.causality.context import CausalContext
-from crdtkv.causality.dot import Dot
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.intents import writers_in
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.crdt.traces import TRACED
 from crdtkv.transfer.lifetimes import Expiry, earliest, is_past, is_same
@@ -96,16 +94,10 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
         *_doubts("--until", end, after_end, wanted, good),
     ]
     renewals = int(bool(now.parts) and not is_same(now.cutoff, bad.cutoff))
-    if _traceless_writes(history.end.context, seen, now) > renewals:
+    if traceless_writes(history.end.context, seen, now) > renewals:
         returning = sorted(wanted.parts.keys() - now.parts.keys())
         doubts += [f"{place}: brought back, but may have been removed again" for place in returning]
     return Verdict(wanted, "; ".join(kept), "; ".join(doubts))
-
-
-def _traceless_writes(before: CausalContext, seen: CausalContext, now: Content) -> int:
-    """Count the writes since a context that no part shows. No entry says what a remove named."""
-    shown = {dot for part in now.parts.values() for dot in part.writes if isinstance(dot, Dot) and dot not in before}
-    return sum(max(0, seen.highest(actor) - before.highest(actor)) for actor in writers_in(seen)) - len(shown)
 
 
 def _doubts(option: str, before: Content, after: Content, wanted: Content, otherwise: Content) -> list[str]:

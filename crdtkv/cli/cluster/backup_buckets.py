@@ -82,7 +82,9 @@ async def restore_buckets(
     may_have_forked = len(_same_disks(backup, clients)) < 2
     anew = frozenset(dropped if is_same else saved)
     outdated = frozenset(outdated_in(await statuses_of(clients), saved.keys() - (anew - ended), backup.made_at_s))
-    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, len(backup.nodes) == 1, outdated)
+    restored, is_sole = anew.intersection(ended, live), len(backup.nodes) == 1
+    collected = frozenset(filter(backup.horizon_ms, saved.keys() - (anew - restored)))
+    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, collected)
 
 
 async def serve_again(

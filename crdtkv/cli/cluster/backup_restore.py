@@ -3,7 +3,7 @@
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
@@ -12,7 +12,8 @@ import typer
 from crdtkv.admin.findings import answering
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
-from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
+from crdtkv.backup.leftovers import leftovers_in
+from crdtkv.backup.outdated import Outdated, horizon_in, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
@@ -36,6 +37,7 @@ from crdtkv.features import features_of
 from crdtkv.ids import Key, check_name
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
 from crdtkv.operations.survey import connected
+from crdtkv.ring.shards import Placement
 from crdtkv.transfer import cluster_time
 from crdtkv.transfer.tally import Tally
 
@@ -78,9 +80,9 @@ def restore(
 
     Buckets that it creates, and those of a new cluster, refuse applications until their keys are back.
 
-    Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
-    values back, use `backup undelete`. Keys whose tombstones were collected do come back; the command names the buckets
-    concerned.
+    Puts and deletes since the backup stay, and count as superseded; to get the old values back, use `backup undelete`.
+    Other changes are merged: sets unite and counters add up. Keys whose tombstones were collected come back, and are
+    listed as uncertain.
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
@@ -108,15 +110,18 @@ def restore(
             tally = Tally(progress)
 
             async def restore_keys(clients: dict[str, Client]) -> int:
-                work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since)
+                work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since, _doubt)
                 client = clients[datacenters[0]]
-                before, disks = await live_buckets(client, cluster), disks_in(await statuses_of(clients))
+                before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
+                if any(horizon_in(statuses, name) < backup.horizon_ms(name) for name in since.collected):
+                    noted.note_older_data()
                 await work.resume(partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
-                check_same_disks(disks, await statuses_of(clients))
+                check_same_disks(disks_in(statuses), await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
-                if work.was_behind:
-                    _warn_of_forgotten_deletes(backup, selected or backup.buckets)
+                if noted.has_met_older_data and since.collected:
+                    await _list_leftovers(backup, since.collected, os.fsencode(prefix), placements, clients)
+                noted.forget_older_data()
                 return work.set_aside
 
             set_aside = _run(cluster, datacenters, restore_keys)
@@ -174,6 +179,10 @@ def _list(key: Key) -> None:
     complain(f"set aside: {key!r}")
 
 
+def _doubt(key: Key, reason: str) -> None:
+    complain(f"uncertain: {key!r}: {reason}")
+
+
 async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[str]:
     """Return the data centers that can take a restore: all, unless it `may_be_incomplete`.
 
@@ -215,14 +224,17 @@ def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]
         complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
 
 
-def _warn_of_forgotten_deletes(backup: "Backup", buckets: Iterable[str]) -> None:
-    for name in buckets:
-        if horizon_ms := max(node.horizon_ms(name) for node in backup.nodes):
-            complain(
-                f"the cluster had older data than the backup. If bucket {name} was from before "
-                f"{shown_time(horizon_ms)}, keys that were deleted by then may remain: restore onto empty disks, or "
-                "run `backup undelete --at TIME --overwrite`"
-            )
+async def _list_leftovers(
+    backup: "Backup",
+    buckets: Collection[str],
+    prefix: bytes,
+    placements: Mapping[str, Placement],
+    clients: dict[str, Client],
+) -> None:
+    complain(f"the cluster had older data than the backup: looking for deleted keys in {', '.join(sorted(buckets))}")
+    horizons_ms = {name: backup.horizon_ms(name) for name in buckets}
+    async for key in leftovers_in(clients, placements, horizons_ms, prefix, backup.read(buckets, prefix)):
+        _doubt(key, f"not in the backup, so it is newer or was deleted before {shown_time(horizons_ms[key.bucket])}")
 
 
 def _show_dry_run(outdated: dict[str, Outdated], json_output: bool) -> None:

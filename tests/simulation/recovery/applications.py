@@ -54,7 +54,6 @@ class Applications:
         self._machine, self._model, self._random = machine, model, random
         self._numbers = itertools.count(1)
         self.keys, self.busy, self.retired = [*KEYS], [*KEYS], set()
-        self.removes_members = True
         self._writing = set()
         self._homes = {key[:2]: random.choice([*config.datacenters]) for key in KEYS}
         self.clients = {name: machine.wait(connect_to(config, name).open()) for name in config.datacenters}
@@ -130,7 +129,7 @@ class Applications:
             board, name = bucket.big_board(key.name[:-7]), _player(int(key.name[-2:], 16), number % 4)
             return lambda: board.increment(name, number), lambda state: state | {name: state.get(name, 0) + number}
         members = visible(self._model.histories[key][-1].states[0], self._machine.now_s)
-        if members and self.removes_members and key.bucket != "sessions" and self._random.random() < 0.4:
+        if members and key.bucket != "sessions" and self._random.random() < 0.4:
             name = self._random.choice(sorted(members))
             return lambda: handle.remove(name), lambda state: {one: True for one in state if one != name}
         return lambda: handle.add(f"m{number}"), lambda state: state | {f"m{number}": True}

@@ -193,12 +193,6 @@ def window_at(at_s):
     return at_s - RESOLUTION_S - CLOCK_ERROR_S, at_s + CLOCK_ERROR_S
 
 
-def forgotten_s(process, bucket):
-    """Return the time before which a restore says that it lacks the deletes of a bucket."""
-    found = re.search(rf"bucket {bucket} was from before (\S+),", process.output["stderr"])
-    return datetime.fromisoformat(found[1]).timestamp() if found else -math.inf
-
-
 def _perhaps(change):
     return lambda now: [now, *change(now)]
 

@@ -17,7 +17,7 @@ from crdtkv.sim.world.stored import violated
 
 from .applications import BUCKETS, HOUR_S, Applications
 from .model import anything
-from .oracle import DAY_S, Oracle, forgotten_s, iso, window_at
+from .oracle import DAY_S, Oracle, iso, window_at
 from .site import Site, Sites
 
 REAL, SPARE = 1, 2
@@ -115,7 +115,7 @@ class Story:
 
     def bad_deploy(self):
         bucket, random = self.random.choice(BUCKETS), self.random
-        source, window = self._source()
+        source, window = self._source(is_for_later=True)
         if random.random() < 0.3:  # the damage is still on its way during the undo
             stream = random.choice([*self.site.nats.streams.values()])
             stream.refuses = True
@@ -132,16 +132,15 @@ class Story:
         self.oracle.undelete(bucket, source, window, **how, **self._interruption())
 
     def needless_restore(self):
-        """Restore into a cluster that has lost nothing: only a bucket that the command names may change."""
+        """Restore into a cluster that has lost nothing: only a key that the command lists may change."""
         began_s, done = self.now_s, self.oracle.run("restore", "--name", "latest", "--restart")
-        named = [name for name in BUCKETS if f"horizon of bucket {name}" in done.output["stderr"] and not done.code]
         self.oracle.settle()
-        for key in [key for key in self.oracle.model.histories if key.bucket in named]:
+        for key in [key for key in self.oracle.model.histories if f"uncertain: {key!r}:" in done.output["stderr"]]:
             self.oracle.model.amend(key, began_s, self.now_s, anything)
         self.oracle.check("restore into an intact cluster")
 
     def dropped_bucket(self):
-        source, window = self._source(is_recent=True)
+        source, window = self._source(is_recent=True, is_for_later=True)
         self._hold()
         self.machine.wait(self.applications.clients["eu"].drop_bucket("orders"))
         lost_s = self.now_s
@@ -247,8 +246,6 @@ class Story:
         done = self._roll_forward(backup) if goes_forward else None
 
         def window_of(key):
-            if done and forgotten_s(done, key.bucket) > min(windows.values())[0]:
-                return None
             if done or not is_all:
                 return lost_s, lost_s
             return windows["eu"] if key.bucket == "invoices" else max(windows.values())
@@ -258,6 +255,7 @@ class Story:
 
     def _roll_forward(self, backup):
         """Restore over disk snapshots, perhaps after the archiver has backed them up."""
+        self._resume()
         self.machine.sleep(self.random.choice((0, 8)))
         changes = ("--at", "latest") if self.is_archived else ()
         for name in ("latest", *[backup.name] * 6):
@@ -272,7 +270,6 @@ class Story:
         selected = () if buckets is BUCKETS else ("--bucket", *buckets)
         self._hold()
         start(self.random.random() < 0.6)
-        self.applications.removes_members = False  # a remove has no effect on a member that is yet to be restored
         self._resume()
         self.machine.sleep(self.random.uniform(0, 4))
         if self.random.random() < 0.4:  # the schedule goes on
@@ -298,7 +295,6 @@ class Story:
             if not done.code:
                 what = " ".join(["restore", *source]).replace(backup.name, "NAME")
                 oracle.recovered(what, done, lost_s, window_of, buckets)
-                self.applications.removes_members = True
                 oracle.must("create")
                 return
         raise AssertionError("every restore is refused")
@@ -322,12 +318,13 @@ class Story:
         self.machine.sleep(5)
         self.machine.until(obstacle, every_s=3)
 
-    def _source(self, is_recent=False):
-        """Return the options that name some past data, and its window."""
+    def _source(self, is_recent=False, is_for_later=False):
+        """Return the options that name some past data, and its window. An archiver may change what `latest` is."""
         if self.is_archived and self.random.random() < 0.75:
             at_s = self.moments[-1] if is_recent or self.random.random() < 0.5 else self.random.choice(self.moments)
             return ("--at", iso(at_s)), window_at(at_s)
-        return ("--name", "latest"), self.oracle.backups[-1].window
+        name, window = self.oracle.backups[-1]
+        return ("--name", name if is_for_later and self.is_archived else "latest"), window
 
     def _interruption(self):
         return {"interrupt_at_s": self.now_s + self.random.uniform(0, 1)} if self.random.random() < 0.2 else {}

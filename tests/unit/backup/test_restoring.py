@@ -6,6 +6,8 @@ import pytest
 
 import crdtkv
 from crdtkv.backup.later_writes import BucketsSince
+from crdtkv.backup.leftovers import leftovers_in
+from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restoring import Restore
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
@@ -117,6 +119,58 @@ async def set_aside_by_restore(kv, saved):
     restore = Restore({"local": kv}, {"default": Placement()}, Tally(), 1024)
     await restore.run(saved)
     return restore.set_aside
+
+
+async def doubts_of_restore(kv, saved, **since):
+    found = {}
+    await Restore(
+        {"local": kv}, {"default": Placement()}, Tally(), 1024, since=BucketsSince(**since), doubts=found.__setitem__
+    ).run(saved)
+    return sorted(key.key.decode() for key in found)
+
+
+async def saved_sets(*keys):
+    async with crdtkv.embedded() as lost:
+        for key in keys:
+            await lost.set(key).add("admin")
+        keys = [identity_of("default", "set", key) for key in keys]
+        return [(key, Entry.from_bytes(held.encoded)) for key in keys for held in (await lost.inspect(key)).values()]
+
+
+@pytest.mark.parametrize(
+    ("bucket_is", "listed"),
+    [
+        ("anew", ["revoked"]),
+        ("outdated", ["absent"]),  # the others are set aside
+        ("restored", ["absent", "extended", "revoked"]),
+        ("collected", ["extended", "revoked"]),
+    ],
+)
+async def test_each_key_that_may_show_something_deleted_is_listed_once(bucket_is, listed):
+    saved = await saved_sets("absent", "extended", "revoked")
+    async with crdtkv.embedded() as kv:
+        await kv.set("extended").add("guest")
+        await kv.set("revoked").remove("admin")
+        assert [await doubts_of_restore(kv, saved, **{bucket_is: frozenset(["default"])}) for _ in "12"] == [listed, []]
+
+
+async def test_a_key_that_the_backup_lacks_is_a_leftover_unless_it_is_known_to_be_newer():
+    saved = await saved_sets("a:saved")
+    async with crdtkv.embedded() as kv:
+        for key in ("a:saved", "a:set", "a:deleted", "b:unselected"):
+            await kv.set(key).add(1)
+        await kv.set("a:deleted").delete()
+        await kv.put("a:value", 1)
+        for horizon_s, expected in ((time.time() - 600, {b"a:set"}), (time.time() + 600, {b"a:set", b"a:value"})):
+            found = leftovers_in({"local": kv}, {"default": Placement()}, {"default": 1000 * horizon_s}, b"a:", saved)
+            assert {key.key async for key in found} == expected
+
+
+def test_the_next_attempt_knows_of_older_data_until_the_user_was_told(tmp_path):
+    RestoreProgress(tmp_path, "task", print).note_older_data()
+    second = RestoreProgress(tmp_path, "task", print, resumes=False)
+    second.forget_older_data()
+    assert (second.has_met_older_data, RestoreProgress(tmp_path, "task", print).has_met_older_data) == (True, False)
 
 
 def in_life(kind, actor, ends_in_s, number):
