@@ -6,10 +6,11 @@ DIST ?= dist
 NIGHT_MINUTES ?= 120
 PYTEST := $(BIN)/python -m pytest -n auto
 PURE_UNITS := $(addprefix tests/unit/,causality crdt merkle node quorum wire)
+TIMED_UNITS := tests/contract tests/unit $(PURE_UNITS:%=--ignore=%)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure check docs bench wheel release lock night clean
+.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units check docs bench wheel release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
@@ -30,8 +31,11 @@ test-long: $(VENV)/.for-test       ## run the tests that are too long for `make 
 test-timed test-pure: MARKED := not long
 test-long-timed test-long-pure: MARKED := long
 
+test-long-units: $(VENV)/.for-test
+	$(PYTEST) --durations=10 -m long $(TIMED_UNITS)
+
 test-timed test-long-timed: $(VENV)/.for-test
-	$(PYTEST) --durations=10 -m '$(MARKED)' tests/contract tests/unit $(PURE_UNITS:%=--ignore=%); first=$$?; \
+	$(PYTEST) --durations=10 -m '$(MARKED)' $(TIMED_UNITS); first=$$?; \
 	  $(PYTEST) --durations=10 -m '$(MARKED)' tests/integration && exit $$first
 
 test-pure test-long-pure: $(VENV)/.for-test
@@ -77,7 +81,8 @@ night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NI
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
 	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
 	  '$(PYTEST) -n2 tests/simulation/test_recovery.py' '$(BIN)/python -m tests.simulation.recovery --runs 300' \
-	  'env -u CRDTKV_NIGHT .ci/run tools models upgrade containers compiled'
+	  $(foreach stage,models services upgrade long,'env -u CRDTKV_NIGHT .ci/run tools $(stage)') \
+	  'env -u CRDTKV_NIGHT .ci/run tools containers compiled'
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node

@@ -63,7 +63,9 @@ def pytest_configure(config: pytest.Config) -> None:
     """Name the markers."""
     config.addinivalue_line("markers", "interpreted: replaces methods, which a compiled class does not allow")
     config.addinivalue_line("markers", "long: takes long; `make test-long` runs it, and `make test` does not")
-    config.addinivalue_line("markers", "night: an upgrade test that a brief CI run leaves to `make night`")
+    config.addinivalue_line(
+        "markers", "night: a test in `services` or `upgrade` that a brief CI run leaves to `make night`"
+    )
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -145,6 +145,7 @@ async def kill_the_server(cluster: LocalCluster, repository: Repository, server:
     assert repository.names() == ["three", "two"]
 
 
+@pytest.mark.night
 async def test_backups_outlive_kills_and_restore_a_cluster_that_is_gone(server: SeaweedFs, tmp_path: Path) -> None:
     example = load(DATACENTERS)
     config = on_free_ports(example.model_copy(update={"datacenters": {"eu": example.datacenters["eu"]}}))

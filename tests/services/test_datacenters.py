@@ -73,6 +73,7 @@ async def why_it_stops(config: ClusterConfig, directory: Path) -> str:
     return old.last_words(1)
 
 
+@pytest.mark.night
 async def test_one_is_added_and_another_removed_under_load(files: Path) -> None:
     two, three = load(files / "two.yaml"), load(files / "three.yaml")
     acknowledged: set[str | bytes] = set()
@@ -122,6 +123,7 @@ async def test_one_is_added_and_another_removed_under_load(files: Path) -> None:
             assert (await datacenter(files, "remove", "us")).out == "us is not part of the cluster\n"
 
 
+@pytest.mark.night
 async def test_a_lost_one_is_removed_and_added_again_with_empty_disks_only(files: Path) -> None:
     three = load(files / "three.yaml")
     async with LocalCluster(three, files / "eu", datacenters=["eu"]):

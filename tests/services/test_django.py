@@ -15,6 +15,7 @@ from tests.integration.waiting import eventually
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
+@pytest.mark.night
 async def test_the_contract_of_django(cluster: LocalCluster, tmp_path: Path) -> None:
     unpacked = await source_of("django", tmp_path, only="tests/cache/")
     contract = Path(__file__).with_name("django_contract.py")

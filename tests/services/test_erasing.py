@@ -39,6 +39,7 @@ def cluster_config(nodes, **sections):
     return ClusterConfig.model_validate(fields | {"datacenters": kept, "partitions": 8, "buckets": {}} | sections)
 
 
+@pytest.mark.night
 async def test_erase_reaches_all_files_and_names_a_node_that_is_down(tmp_path):
     sections = {"storage": {"set_aside_max_age_s": 1}, "geo": {"compare_interval_s": 0.5}}
     config = with_certificates(cluster_config({"eu": 3, "us": 1}, **sections), tmp_path / "certs")
@@ -185,6 +186,7 @@ def small_disk(tmp_path):
 
 
 @pytest.mark.parametrize("small", [["eu-2"], ["eu-1", "eu-2", "eu-3"]], ids=["one", "all"])
+@pytest.mark.night
 async def test_full_disks_are_emptied_by_a_few_deletes_and_by_a_truncation(tmp_path, small_disk, small):
     for name in small:
         small_disk(name)

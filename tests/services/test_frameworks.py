@@ -48,6 +48,7 @@ class TestCache(CommonTests, ClearTests, HasTests):
 """
 
 
+@pytest.mark.night
 async def test_the_contract_of_cachelib(cluster: LocalCluster, tmp_path: Path) -> None:
     tests = await source_of("cachelib", tmp_path) / "tests"
     (tests / "test_crdtkv.py").write_text(CACHELIB.replace("NODE", addresses(cluster.config, "eu")[0]))

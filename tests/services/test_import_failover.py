@@ -17,6 +17,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 NEEDS_OWN_CLUSTER = True
 
 
+@pytest.mark.night
 async def test_an_import_goes_on_while_a_node_is_killed_and_restarted(
     cluster: LocalCluster, tmp_path: Path, eu: Client, us: Client
 ) -> None:

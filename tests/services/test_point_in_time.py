@@ -128,6 +128,7 @@ async def wipe_nats_behind_the_archiver(cluster, archiver, eu, us):
     assert '"unread"' in (await ended(await begin("export", PLACE, "--at", later, cwd=cluster.directory))).out
 
 
+@pytest.mark.night
 async def test_applications_keep_what_they_were_acknowledged(tmp_path):
     config = two_datacenters(1)
     async with contextlib.AsyncExitStack() as stack:

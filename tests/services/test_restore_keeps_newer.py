@@ -80,6 +80,7 @@ async def test_later_writes_win_in_a_recreated_bucket_and_in_a_new_cluster(tmp_p
             assert (await us.entry("k1")).siblings == ["new", "old"]
 
 
+@pytest.mark.night
 async def test_backups_and_restores_go_on_while_a_data_center_is_down(tmp_path: Path) -> None:
     place = tmp_path / "backups"
     async with LocalCluster(two_datacenters(1), tmp_path / "cluster") as cluster:

@@ -95,6 +95,7 @@ async def test_nodes_join_are_replaced_and_leave_while_clients_write(tmp_path: P
         await writes.assert_kept(eu, us)
 
 
+@pytest.mark.night
 async def test_a_change_waits_for_nats_and_for_a_node_that_is_down(tmp_path: Path) -> None:
     whole = load(DATACENTERS)
     config = on_free_ports(whole.model_copy(update={"datacenters": {"eu": whole.datacenters["eu"]}}))
@@ -117,6 +118,7 @@ async def test_a_change_waits_for_nats_and_for_a_node_that_is_down(tmp_path: Pat
         await writes.assert_kept(kv)
 
 
+@pytest.mark.night
 async def test_the_share_of_a_node_that_stays_down_is_taken_over_until_it_is_back(tmp_path: Path) -> None:
     whole = load(DATACENTERS)
     one = whole.model_copy(update={"datacenters": {"eu": whole.datacenters["eu"]}})
@@ -142,6 +144,7 @@ async def test_the_share_of_a_node_that_stays_down_is_taken_over_until_it_is_bac
         await writes.assert_kept(kv)
 
 
+@pytest.mark.night
 async def test_nodes_join_and_leave_as_the_load_demands(tmp_path: Path) -> None:
     whole = load(DATACENTERS)
     config = on_free_ports(whole.model_copy(update={"datacenters": {"eu": whole.datacenters["eu"]}}))

@@ -98,6 +98,7 @@ async def order(kv: crdtkv.Client) -> int:
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.night
 async def test_one_command_rebuilds_a_cluster_of_which_only_the_backup_is_left(tmp_path: Path) -> None:
     async with LocalCluster(two_datacenters(2, filed=BucketConfig(consistency="ONE")), tmp_path / "old") as old:
         await succeeded("create", "--to", PLACE, cwd=old.directory)

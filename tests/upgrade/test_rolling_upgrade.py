@@ -52,9 +52,7 @@ class Load:
                 assert await bucket.counter(name).value() == len(rounds)
 
 
-@pytest.mark.parametrize(
-    "version", [ROLLING[0], *(pytest.param(one, marks=pytest.mark.night) for one in ROLLING[1:-1]), ROLLING[-1]]
-)
+@pytest.mark.parametrize("version", ROLLING)
 async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releases, version):
     old, is_conditional = releases[version], version != "0.2.0"
     await cluster.start(old, *NODES)
