@@ -25,6 +25,8 @@ from crdtkv.wire.subjects import DatacenterNames
 WAITING_BYTES = 16 * MIB
 MESSAGE_BYTES = 1024
 UNUSED_FOR_S = 60.0
+#: A reader without a position gets at least the messages of so many seconds.
+FIRST_READ_S = 60.0
 
 
 class Tailed(NamedTuple):
@@ -96,7 +98,10 @@ class Tail:
             mem_storage=True,
             num_replicas=1,
         )
-        consumer = (await js.add_consumer(stream, wanted)).name
+        info = await js.add_consumer(stream, wanted)
+        consumer = info.name
+        if not number:  # the time is the caller's own, and may be far ahead of the server's
+            self._not_before_ms = min(at_ms, int(1000 * (info.created.timestamp() - FIRST_READ_S)))
         pulling = Pulling(
             session, stream, consumer, self._config.limits.message_bytes + MIB, self._take, self._has_room
         )

@@ -8,8 +8,10 @@ import time
 import pytest
 
 import crdtkv
+from crdtkv.bus.tailing import Tail
 from crdtkv.local.cluster import LocalCluster
 from tests.integration import program
+from tests.integration.waiting import eventually
 
 from .test_backup import alone
 
@@ -67,3 +69,16 @@ async def test_keys_get_their_expiries_back(tmp_path, ahead_s):
         leased.write_text(json.dumps({"header": {}, "kvs": [{"key": "aw==", "value": "dg==", "lease": 1}], "count": 1}))
         await run("import", leased, "--lease-ttl", "3600")
         assert await kv.register("k").ttl() == pytest.approx(3600, abs=600)
+
+
+async def test_an_archive_that_is_begun_with_a_fast_clock_gets_the_messages_of_the_present(cluster, eu):
+    tail, tomorrow_ms = Tail(cluster.config, "eu", ("",)), int(1000 * (time.time() + 86_400))
+    await eu.put("archived with a fast clock", 1)
+
+    async def has_arrived():
+        return bool((await tail.read(0, tomorrow_ms))[0])
+
+    try:
+        await eventually(has_arrived, True)
+    finally:
+        await tail.close()
