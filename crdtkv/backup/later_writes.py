@@ -29,7 +29,7 @@ from typing import NamedTuple
 from crdtkv.backup.key_lives import is_conditional
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.undo_content import content_at, traceless_writes
-from crdtkv.causality.context import CausalContext
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
@@ -123,14 +123,17 @@ def may_be_later_life(present: Entry, saved: Entry) -> bool:
 
 
 def may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> bool:
-    """Return whether a merge may show parts that were removed unseen, or deleted in another life of the key."""
+    """Return whether a merge may undo a remove, delete or expiry that has not seen the other side.
+
+    That cannot be ruled out for a key that has gone on from an earlier version, or may be of another life.
+    """
     if present.type_tag in SINGLE_VALUES or present.context.descends(saved.context) or has_ended(saved):
         return False
-    if may_be_other_life and are_unrelated(present.context, saved.context):
+    if not are_unrelated(present.context, saved.context):
+        return not saved.context.descends(present.context)
+    if may_be_other_life:
         return True
-    if present.type_tag not in _WITH_REMOVES or saved.context.descends(present.context):
-        return False
-    return traceless_writes(saved.context, present.context, content_at(present, 0)) > 0
+    return present.type_tag in _WITH_REMOVES and traceless_writes(EMPTY, present.context, content_at(present, 0)) > 0
 
 
 def revives(entry: Entry, other: Entry, now: HybridTimestamp) -> bool:

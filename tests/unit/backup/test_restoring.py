@@ -154,6 +154,20 @@ async def test_each_key_that_may_show_something_deleted_is_listed_once(bucket_is
         assert [await doubts_of_restore(kv, saved, **{bucket_is: frozenset(["default"])}) for _ in "12"] == [listed, []]
 
 
+async def test_a_counter_that_has_gone_on_from_an_earlier_version_is_listed():
+    identity, versions = identity_of("default", "counter", "k"), []
+    async with crdtkv.embedded() as lost:
+        await lost.counter("k").delete()
+        for _ in range(2):
+            await lost.counter("k").increment()
+            versions += [held.encoded for held in (await lost.inspect(identity)).values()]
+    async with crdtkv.embedded() as kv:
+        await kv.restore(identity, versions[0])
+        await kv.counter("k").delete()
+        await kv.counter("k").increment()
+        assert await doubts_of_restore(kv, [(identity, Entry.from_bytes(versions[1]))], may_have_forked=False) == ["k"]
+
+
 async def test_a_key_that_the_backup_lacks_is_a_leftover_unless_it_is_known_to_be_newer():
     saved = await saved_sets("a:saved")
     async with crdtkv.embedded() as kv:
