@@ -74,11 +74,7 @@ async def test_keys_get_their_expiries_back(tmp_path, ahead_s):
 async def test_an_archive_that_is_begun_with_a_fast_clock_gets_the_messages_of_the_present(cluster, eu):
     tail, tomorrow_ms = Tail(cluster.config, "eu", ("",)), int(1000 * (time.time() + 86_400))
     await eu.put("archived with a fast clock", 1)
-
-    async def has_arrived():
-        return bool((await tail.read(0, tomorrow_ms))[0])
-
     try:
-        await eventually(has_arrived, True)
+        await eventually(lambda: tail.read(0, tomorrow_ms), lambda read: bool(read[0]))
     finally:
         await tail.close()
