@@ -79,11 +79,13 @@ class Compared(NamedTuple):
     #: Those that have any entry, and those whose merge `may_undo_removes`.
     stored: set[bytes]
     mixed: set[bytes]
+    #: The contexts of the entries that differ from the backup.
+    seen: dict[bytes, CausalContext]
 
     @classmethod
     def nothing(cls) -> "Compared":
-        """Return empty sets."""
-        return cls(set(), set(), set(), set(), set())
+        """Return no keys."""
+        return cls(set(), set(), set(), set(), set(), {})
 
 
 def has_ended(saved: Entry) -> bool:
@@ -189,11 +191,16 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
     )
 
 
-async def compared_in(
-    client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, merges_all: bool, timeout_s: float
-) -> Compared:
-    """Compare entries of one bucket and partition with a data center. Raises the errors of a read."""
-    bucket, found = parse_identity(next(iter(saved))).bucket, Compared.nothing()
+async def compare_in(
+    client: Client,
+    saved: Mapping[bytes, Entry],
+    since: BucketsSince,
+    merges_all: bool,
+    timeout_s: float,
+    found: Compared,
+) -> None:
+    """Add to `found` how entries of one bucket and partition compare with a data center. Raises as a read does."""
+    bucket = parse_identity(next(iter(saved))).bucket
     with_cutoffs: dict[bytes, Entry] = {}
     async for identity, encoded in _stored_in(client, saved, timeout_s):
         entry = saved[identity]
@@ -203,6 +210,7 @@ async def compared_in(
                 found.doubted.add(identity)
             continue
         present = Entry.from_bytes(encoded)
+        found.seen[identity] = found.seen.get(identity, EMPTY).merge(present.context)
         if is_behind(present, entry):
             found.behind.add(identity)
         elif has_ended(entry):
@@ -216,7 +224,20 @@ async def compared_in(
         elif not merges_all and entry.cutoffs and not present.context.descends(entry.context):
             with_cutoffs[identity] = entry
     found.kept.update(await _outlasting_in(client, with_cutoffs))
-    return found
+
+
+async def written_since(
+    client: Client, merged: Mapping[bytes, Entry], before: Compared, timeout_s: float
+) -> set[bytes]:
+    """Return the keys that others have written since a comparison, and so perhaps before their merge."""
+    return {
+        identity
+        async for identity, encoded in _stored_in(client, merged, timeout_s)
+        if encoded != merged[identity].to_bytes()
+        and not before.seen.get(identity, EMPTY)
+        .merge(merged[identity].context)
+        .descends(Entry.from_bytes(encoded).context)
+    }
 
 
 async def _stored_in(client: Client, wanted: Collection[bytes], timeout_s: float) -> AsyncIterator[tuple[bytes, bytes]]:

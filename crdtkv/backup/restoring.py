@@ -16,11 +16,12 @@ from crdtkv.backup.later_writes import (
     BucketsSince,
     Compared,
     are_unrelated,
-    compared_in,
+    compare_in,
     has_begun_again,
     has_ended,
     has_shared_actor,
     may_share_dots,
+    written_since,
 )
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
@@ -156,7 +157,7 @@ class Restore:
         begins_at = max(self._next_at, now_s)
         self._next_at = begins_at + size / self._bytes_per_s
         await asyncio.sleep(begins_at - now_s)
-        kept, doubted, behind, stored, mixed = await self._compared(page.entries)
+        kept, doubted, behind, stored, mixed, _ = compared = await self._compared(page.entries)
         if behind:
             note_older_data()
         alone: list[tuple[bytes, Entry]] = []
@@ -179,6 +180,19 @@ class Restore:
             self._tally.count(outcome, count)
         alone += [found for found, outcome in zip(together, outcomes, strict=True) if not outcome]
         await for_each(alone, self._restore_alone, min(KEYS_AT_ONCE, len(alone)))
+        if not self._merges_all:
+            merged = zip(together, outcomes, strict=True)
+            changed = [found for found, outcome in merged if outcome in (WRITTEN, "") or found[0] not in stored]
+            await self._list_races(changed, compared)
+
+    async def _list_races(self, merged: list[tuple[bytes, Entry]], before: Compared) -> None:
+        """List the keys that applications may have written between their comparison and their merge."""
+        raced: set[bytes] = set()
+        for bucket, clients, saved in self._by_bucket(merged):
+            serving = [client for client in clients if not client.topology.restores.refuses(bucket)]
+            raced.update(*await asyncio.gather(*(written_since(one, saved, before, RESTORE_S) for one in serving)))
+        for identity in sorted(raced - before.mixed):
+            self._doubts(parse_identity(identity), "written during its restore, so replaced values may be back")
 
     def _list_if_uncertain(self, identity: bytes, is_stored: bool, is_mixed: bool) -> None:
         if is_mixed:
@@ -191,22 +205,31 @@ class Restore:
         self._sets_aside(parse_identity(identity))
 
     async def _compared(self, entries: list[tuple[bytes, Entry]]) -> Compared:
-        """Return the keys of one partition that `compared_in` finds in any data center."""
+        """Return the keys of one partition that `compare_in` finds in any data center."""
+        checked = [
+            (identity, entry)
+            for identity, entry in entries
+            if entry.type_tag != BoundedCounter.type_tag
+            and (not self._merges_all or has_shared_actor(entry) or has_ended(entry))
+        ]
+        found = Compared.nothing()
+        for _, clients, saved in self._by_bucket(checked):
+            await asyncio.gather(
+                *(compare_in(one, saved, self._since, self._merges_all, RESTORE_S, found) for one in clients)
+            )
+        return found
+
+    def _by_bucket(self, entries: list[tuple[bytes, Entry]]) -> Iterator[tuple[str, list[Client], dict[bytes, Entry]]]:
+        """Yield each bucket with its holders and its entries."""
         by_bucket: dict[bytes, dict[bytes, Entry]] = {}
         for identity, entry in entries:
-            is_checked = not self._merges_all or has_shared_actor(entry) or has_ended(entry)
-            if is_checked and entry.type_tag != BoundedCounter.type_tag:
-                by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
-        found = Compared.nothing()
-        for saved in by_bucket.values():
+            by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
+        for bucket, saved in by_bucket.items():
             try:
                 clients = self._holders(next(iter(saved)))
             except UnknownBucket:  # each key reports it
                 continue
-            reading = [compared_in(client, saved, self._since, self._merges_all, RESTORE_S) for client in clients]
-            for there in await asyncio.gather(*reading):
-                found = Compared(*map(set.union, found, there))
-        return found
+            yield bucket.decode(), clients, saved
 
     async def _outcomes(self, entries: list[tuple[bytes, Entry]]) -> list[str]:
         """Merge entries of one shard everywhere; return the outcome of each, "" if it must be sent alone."""

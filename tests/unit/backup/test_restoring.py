@@ -154,6 +154,19 @@ async def test_each_key_that_may_show_something_deleted_is_listed_once(bucket_is
         assert [await doubts_of_restore(kv, saved, **{bucket_is: frozenset(["default"])}) for _ in "12"] == [listed, []]
 
 
+async def test_a_key_that_is_deleted_just_before_its_merge_is_listed(monkeypatch):
+    saved, merge = await saved_sets("deleted", "untouched"), Restore._outcomes
+
+    async def after_a_delete(restore, entries):
+        if saved[0] in entries:
+            await kv.set("deleted").delete()
+        return await merge(restore, entries)
+
+    monkeypatch.setattr(Restore, "_outcomes", after_a_delete)
+    async with crdtkv.embedded() as kv:
+        assert await doubts_of_restore(kv, saved) == ["deleted"]
+
+
 async def test_a_counter_that_has_gone_on_from_an_earlier_version_is_listed():
     identity, versions = identity_of("default", "counter", "k"), []
     async with crdtkv.embedded() as lost:
