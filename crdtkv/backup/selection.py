@@ -133,13 +133,19 @@ class Selection:
         return timelines_of(backups, [*ledgers_at(self._repository.destination, self._note).values()])
 
     def _after(self, found: list[Recoverable], backups: list[Manifest]) -> Manifest | None:
-        """Return the newest backup that has all that the archives have, if any."""
+        """Return the newest backup of the buckets, if it has all that the archives have."""
         ledger = max((one.ledger for one in found), key=lambda one: one.last_ms)
         for one in reversed(backups):
+            if not one.is_complete or any(name in self._buckets or not self._buckets for name in one.omitted_buckets):
+                continue
+            if any(one.period_ms[1] + SKEW_MS < other.base.began_ms <= one.after_ms for other in found):
+                raise ConfigError(
+                    f"the clocks went back before backup {one.name}, so it may be later than the end of the archive: "
+                    f"pass --name {one.name}, or --name {found[-1].base.name} --at latest"
+                )
             replication_ms = SKEW_MS if ledger.memberships.keys() - one.complete_datacenters else 0
-            omitted = [name for name in one.omitted_buckets if name in self._buckets or not self._buckets]
-            if one.is_complete and not omitted and one.period_ms[0] > ledger.last_ms + replication_ms:
-                return one
+            is_later = one.period_ms[0] > ledger.last_ms + replication_ms
+            return one if is_later and one.period_ms[0] not in ledger.misdated_ms else None
         return None
 
     def _before_forks(self, found: list[Recoverable]) -> list[Recoverable]:

@@ -159,6 +159,13 @@ def test_a_backup_after_the_end_of_the_archive_is_the_latest_data(stored):
     assert base_at(stored(of(REAL, 1), of(REAL, 5), ledger=archived(2, identity=REAL)), None) == "at5"
 
 
+def test_a_backup_that_a_fast_clock_has_dated_is_not_the_latest_data(stored):
+    backups = of(REAL, 9), of(REAL, 2).model_copy(update={"after_ms": ms(9) + 1})
+    assert base_at(stored(*backups, ledger=archived(3, identity=REAL, misdated_ms={ms(9)})), None) == "at2"
+    with pytest.raises(ConfigError, match="the clocks went back before backup at2"):  # and no archiver has run since
+        base_at(stored(ledger=archived(10, identity=REAL)), None)
+
+
 def test_a_rebuild_from_a_backup_alone_learns_of_the_archive(stored):
     repository = stored(of(REAL, 1), ledger=archived(2, identity=REAL))
     found = [Selection(repository, (), one, print).archived_after(of(REAL, 1)) for one in (REBUILDING, READING)]
