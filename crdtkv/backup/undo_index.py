@@ -7,7 +7,9 @@ from functools import lru_cache
 
 from crdtkv.backup.undo_content import Place, content_at
 from crdtkv.backup.undo_rules import History, is_deleted_again
+from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
+from crdtkv.causality.version_vector import VersionVector
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.errors import StorageError
@@ -25,6 +27,7 @@ class Index:
         database.executescript(
             "CREATE TABLE history (key PRIMARY KEY, e0 DEFAULT x'', e1 DEFAULT x'', e2 DEFAULT x'', e3 DEFAULT x'');"
             "CREATE TABLE rewritten (key, path, member, PRIMARY KEY (key, path, member));"
+            "CREATE TABLE later (key, actor, counter, PRIMARY KEY (key, actor));"
             "CREATE TABLE names (identity, is_saved)"
         )
 
@@ -37,12 +40,20 @@ class Index:
         )
 
     def add_later(self, entries: Iterable[tuple[bytes, bytes]]) -> None:
-        """Find `History.rewritten` in the identities and entries of all changes after the window."""
+        """Find `History.rewritten` and `later` in the identities and entries of all changes after the window."""
         removed_in = lru_cache(_KEYS_CACHED)(self._removed_in)
         for identity, encoded in entries:
             key = storage_key_of(identity)
             removed, end = removed_in(key)
-            for place in _rewritten_by(Entry.from_bytes(encoded), removed, end) if removed and end is not None else ():
+            if not removed or end is None:
+                continue
+            later = Entry.from_bytes(encoded)
+            self._database.executemany(
+                "INSERT INTO later VALUES (?, ?, ?) "
+                "ON CONFLICT (key, actor) DO UPDATE SET counter = max(counter, excluded.counter)",
+                [(key, actor, later.context.highest(actor)) for actor in later.context.actors()],
+            )
+            for place in _rewritten_by(later, removed, end):
                 removed.discard(place)
                 row = key, cbor.encode([*place.path]), place.member
                 self._database.execute("INSERT OR IGNORE INTO rewritten VALUES (?, ?, ?)", row)
@@ -55,7 +66,8 @@ class Index:
             e0, e1, e2, e3 = [Entry.from_bytes(one) if one else Entry.empty(key.type_tag) for one in whole]
             rows = self._database.execute("SELECT path, member FROM rewritten WHERE key = ?", (stored,))
             rewritten = frozenset(Place(tuple(cbor.decode(path)), member) for path, member in rows)
-            yield key, History(e0, e1, e2, e3, rewritten)
+            counters = dict(self._database.execute("SELECT actor, counter FROM later WHERE key = ?", (stored,)))
+            yield key, History(e0, e1, e2, e3, rewritten, CausalContext(VersionVector(counters)))
 
     def _removed_in(self, key: bytes) -> tuple[set[Place], Entry | None]:
         """Return the parts of a key that the window has removed, and its entry at the end."""

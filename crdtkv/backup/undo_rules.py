@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.undo_content import Content, Part, Place, content_at, traceless_writes
-from crdtkv.causality.context import CausalContext
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.intents import writers_in
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.crdt.traces import TRACED
 from crdtkv.transfer.lifetimes import Expiry, earliest, is_past, is_same
@@ -27,6 +28,7 @@ class History(NamedTuple):
 
     The window has removed the `rewritten` parts, and they were written after it. A second removal leaves no other sign.
     The place of the whole key is among them if that was deleted again; the cluster may no longer have the tombstone.
+    For the same reason, `later` has the archived writes after the window, if that has removed any part.
     """
 
     start: Entry
@@ -34,6 +36,7 @@ class History(NamedTuple):
     end: Entry
     after_end: Entry
     rewritten: frozenset[Place] = frozenset()
+    later: CausalContext = EMPTY
 
 
 def undeleted(good: Content, now: Content, is_big: bool) -> Verdict:
@@ -74,6 +77,8 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
     is_deleted = bad.parts or Place() in history.rewritten or is_deleted_again(history.end, seen)
     if not now.parts and not is_big and is_deleted:
         undone.clear()
+    if now.parts and bad.parts and not is_big and not any(map(seen.highest, writers_in(history.end.context))):
+        undone.clear()  # it has been deleted, collected and used again
     if is_past(content_at(history.start, 0).cutoff, now_s) and not now.equals(bad):
         undone.clear()  # the key would have expired, but is in use: its old parts are no damage
     kept = [_line(place, was=start, became=end, now=now) for place in sorted(damaged - undone)]
@@ -94,7 +99,7 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
         *_doubts("--until", end, after_end, wanted, good),
     ]
     renewals = int(bool(now.parts) and not is_same(now.cutoff, bad.cutoff))
-    if traceless_writes(history.end.context, seen, now) > renewals:
+    if traceless_writes(history.end.context, seen.merge(history.later), now) > renewals:
         returning = sorted(wanted.parts.keys() - now.parts.keys())
         doubts += [f"{place}: brought back, but may have been removed again" for place in returning]
     return Verdict(wanted, "; ".join(kept), "; ".join(doubts))

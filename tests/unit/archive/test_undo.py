@@ -247,6 +247,26 @@ async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, ope
         assert await Operator(local=rebuilt).revert(good, bad, later=bad) == {"written": 2}
 
 
+async def test_no_old_member_joins_a_later_life_of_its_key_in_silence(kv, operator):
+    for key in ("reduced", "emptied"):
+        await kv.set(key).add("admin", "user")
+    good = await operator.save()
+    await kv.set("reduced").remove("admin")
+    await kv.set("emptied").delete()
+    bad = await operator.save()
+    await kv.set("emptied").delete()
+    later = await operator.save()
+    async with crdtkv.embedded() as collected:
+        for key in ("reduced", "emptied"):
+            await collected.set(key).add("guest")
+        operator = Operator(local=collected)
+        await operator.revert(good, bad, later=later)
+        assert (operator.listed, await collected.set("reduced").members()) == (
+            ["set/reduced", "set/emptied"],
+            {"guest"},
+        )
+
+
 async def test_a_repeat_keeps_later_writes_that_look_like_the_damage(kv, operator):
     await kv.put("k", 1)
     await kv.set("k").add(1, 2)
