@@ -66,8 +66,8 @@ class BucketsSince(NamedTuple):
     outdated: frozenset[str] = frozenset()
     #: Those that an earlier restore has filled, perhaps with later data. It has copied no tombstones.
     restored: frozenset[str] = frozenset()
-    #: Those that may have older data than the backup, which lacks their collected tombstones.
-    collected: frozenset[str] = frozenset()
+    #: Those that may have older data than the backup, each with the time before which that may lack its deletes.
+    forgotten_ms: Mapping[str, int] = {}
 
 
 class Compared(NamedTuple):
@@ -215,7 +215,7 @@ async def compare_in(
             found.behind.add(identity)
         elif has_ended(entry):
             continue
-        if may_undo_removes(present, entry, bucket in since.restored or bucket in since.collected):
+        if may_undo_removes(present, entry, bucket in since.restored or bucket in since.forgotten_ms):
             found.mixed.add(identity)
         if since.may_have_forked and may_share_dots(present.context, entry.context):
             (found.doubted if present == cluster_time.visible(entry) else found.kept).add(identity)

@@ -1,5 +1,6 @@
 """`backup restore` of a backup that the horizons of its buckets have passed."""
 
+import re
 import time
 
 import pytest
@@ -80,3 +81,23 @@ async def test_it_is_reported_by_bucket_and_needs_consent_only_where_no_release_
         await with_guest(new)
         assert (await restore(new)).json["written"] == 3
         assert await with_guest(new) == {"admin", "guest"}, "this cluster cannot have collected what it never had"
+
+
+async def test_a_key_that_was_deleted_before_a_rebuild_is_listed_after_restores_from_both_clusters(tmp_path):
+    async def backup(verb, name):
+        done = await program.run("backup", verb, tmp_path / "backups", "--name", name, cwd=cluster.directory)
+        assert done.code == 0, done
+        return done
+
+    config = on_free_ports(parse(CONFIG))
+    async with LocalCluster(config, tmp_path / "1") as cluster, crdtkv.connect(config) as kv:
+        await kv.put_many({"kept": 1, "deleted": 1})
+        await backup("create", "first")
+        await kv.delete("deleted")
+        await backup("create", "second")
+    async with LocalCluster(config, tmp_path / "2") as cluster:
+        await backup("restore", "second")
+        await backup("create", "third")
+    async with LocalCluster(config, tmp_path / "3") as cluster:
+        await backup("restore", "first")
+        assert re.findall(r"uncertain: (\S+):", (await backup("restore", "third")).err) == ["default/register/deleted"]

@@ -83,8 +83,20 @@ async def restore_buckets(
     anew = frozenset(dropped if is_same else saved)
     outdated = frozenset(outdated_in(await statuses_of(clients), saved.keys() - (anew - ended), backup.made_at_s))
     restored, is_sole = anew.intersection(ended, live), len(backup.nodes) == 1
-    collected = frozenset(filter(backup.horizon_ms, saved.keys() - (anew - restored)))
-    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, collected)
+    lacked = _forgotten_ms(backup, saved.keys() - (anew - restored), restored)
+    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, lacked)
+
+
+def _forgotten_ms(backup: "Backup", buckets: set[str], restored: frozenset[str]) -> dict[str, int]:
+    """Return `BucketsSince.forgotten_ms`.
+
+    A `restored` bucket may have data from before a drop or a rebuild, and neither of these leaves tombstones.
+    """
+    renewed = {name for name, drops in backup.generations.items() if drops}
+    renewed.update(*(node.ring.topology.restores.ended for node in backup.nodes))
+    times_ms = {name: backup.horizon_ms(name) for name in sorted(buckets)}
+    times_ms |= dict.fromkeys(restored & renewed, int(1000 * backup.made_at_s))
+    return {name: at_ms for name, at_ms in times_ms.items() if at_ms}
 
 
 async def serve_again(

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
@@ -113,14 +113,15 @@ def restore(
                 work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since, _doubt)
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
-                if any(horizon_in(statuses, name) < backup.horizon_ms(name) for name in since.collected):
+                is_older = any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
+                if is_older and since.has_intents:  # the horizons of earlier releases are only estimates
                     noted.note_older_data()
                 await work.resume(partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
                 check_same_disks(disks_in(statuses), await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
-                if noted.has_met_older_data and since.collected:
-                    await _list_leftovers(backup, since.collected, os.fsencode(prefix), placements, clients)
+                if noted.has_met_older_data and since.forgotten_ms:
+                    await _list_leftovers(backup, since.forgotten_ms, os.fsencode(prefix), placements, clients)
                 noted.forget_older_data()
                 return work.set_aside
 
@@ -226,14 +227,13 @@ def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]
 
 async def _list_leftovers(
     backup: "Backup",
-    buckets: Collection[str],
+    horizons_ms: Mapping[str, int],
     prefix: bytes,
     placements: Mapping[str, Placement],
     clients: dict[str, Client],
 ) -> None:
-    complain(f"the cluster had older data than the backup: looking for deleted keys in {', '.join(sorted(buckets))}")
-    horizons_ms = {name: backup.horizon_ms(name) for name in buckets}
-    async for key in leftovers_in(clients, placements, horizons_ms, prefix, backup.read(buckets, prefix)):
+    complain(f"looking for keys from before the backup that it lacks, in {', '.join(horizons_ms)}")
+    async for key in leftovers_in(clients, placements, horizons_ms, prefix, backup.read(horizons_ms, prefix)):
         _doubt(key, f"not in the backup, so it is newer or was deleted before {shown_time(horizons_ms[key.bucket])}")
 
 

@@ -143,15 +143,16 @@ async def saved_sets(*keys):
         ("anew", ["revoked"]),
         ("outdated", ["absent"]),  # the others are set aside
         ("restored", ["absent", "extended", "revoked"]),
-        ("collected", ["extended", "revoked"]),
+        ("forgotten_ms", ["extended", "revoked"]),
     ],
 )
 async def test_each_key_that_may_show_something_deleted_is_listed_once(bucket_is, listed):
     saved = await saved_sets("absent", "extended", "revoked")
+    since = {bucket_is: {"default": 1} if bucket_is == "forgotten_ms" else frozenset(["default"])}
     async with crdtkv.embedded() as kv:
         await kv.set("extended").add("guest")
         await kv.set("revoked").remove("admin")
-        assert [await doubts_of_restore(kv, saved, **{bucket_is: frozenset(["default"])}) for _ in "12"] == [listed, []]
+        assert [await doubts_of_restore(kv, saved, **since) for _ in "12"] == [listed, []]
 
 
 async def test_a_key_that_is_deleted_just_before_its_merge_is_listed(monkeypatch):
