@@ -15,6 +15,7 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import StorageError
 from crdtkv.ids import Key, parse_identity
 from crdtkv.ring.token import identity_in, storage_key_of
+from crdtkv.transfer import cluster_time
 
 _KEYS_CACHED = 256
 
@@ -70,13 +71,13 @@ class Index:
             yield key, History(e0, e1, e2, e3, rewritten, CausalContext(VersionVector(counters)))
 
     def _removed_in(self, key: bytes) -> tuple[set[Place], Entry | None]:
-        """Return the parts of a key that the window has removed, and its entry at the end."""
+        """Return the parts of a key that the window has removed or that have expired, and its entry at the end."""
         row = self._database.execute("SELECT e0, e2 FROM history WHERE key = ?", (key,)).fetchone()
         if row is None or not row[0] or row[1] is None:
             return set(), None
         start = Entry.from_bytes(row[0])
         end = Entry.from_bytes(row[1]) if row[1] else Entry.empty(start.type_tag)
-        return content_at(start, 0).parts.keys() - content_at(end, 0).parts.keys(), end
+        return content_at(start, 0).parts.keys() - content_at(end, cluster_time.now_s()).parts.keys(), end
 
     def note(self, identity: bytes, is_saved: bool) -> None:
         """Note that the backup has a key, or that the cluster has."""

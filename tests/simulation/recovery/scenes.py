@@ -127,6 +127,9 @@ class Story:
         how = {"overwrites": random.random() < 0.6}
         if source[0] == "--at" and random.random() < 0.5:
             source, how = (*source, "--until", iso(self.now_s)), {"until": window_at(self.now_s)}
+        if random.random() < 0.15:  # the damage is noticed after its tombstones were collected
+            self._work(10)
+            self.night()
         self.applications.busy = [key for key in self.applications.keys if key.bucket == bucket]
         self.machine.sleep(random.uniform(0, 2))
         self.oracle.undelete(bucket, source, window, **how, **self._interruption())
@@ -286,6 +289,10 @@ class Story:
             consents = ((), ("--allow-incomplete",))
             sources = [("--at", "latest", *name, *more) for name in ((), sources[1]) for more in consents]
             window_of = archived
+        earlier = ""
+        if self.is_archived and self.random.random() < 0.2:  # the operator forgets the archive at first
+            earlier = oracle.run("restore", "--name", backup.name, *selected).output["stderr"]
+            self.machine.sleep(self.random.uniform(0, 3))
         for source in sources:
             done = oracle.run("restore", *source, *selected, **self._interruption())
             if done.code not in (0, 2):
@@ -293,6 +300,7 @@ class Story:
                 listed, done = done.output["stderr"], oracle.run("restore", *source, *selected)
                 done.output["stderr"] += listed
             if not done.code:
+                done.output["stderr"] += earlier
                 what = " ".join(["restore", *source]).replace(backup.name, "NAME")
                 oracle.recovered(what, done, lost_s, window_of, buckets)
                 oracle.must("create")

@@ -23,6 +23,7 @@ from crdtkv.transfer import cluster_time
 from crdtkv.transfer.record_commit import Commit
 from crdtkv.transfer.records import record_of
 from crdtkv.transfer.tally import Tally
+from tests.integration.waiting import eventually
 
 pytestmark = pytest.mark.crdtkv(nodes=1)
 
@@ -265,6 +266,20 @@ async def test_no_old_member_joins_a_later_life_of_its_key_in_silence(kv, operat
             ["set/reduced", "set/emptied"],
             {"guest"},
         )
+
+
+async def test_the_collected_delete_of_a_key_that_the_damage_had_expired_is_not_undone_in_silence(kv, operator):
+    await kv.put("k", 1)
+    good = await operator.save()
+    await kv.put("k", 1, ttl=0.001)
+    bad = await operator.save()
+    await eventually(lambda: kv.get("k"), lambda value: value is None)
+    await kv.delete("k")
+    later = await operator.save()
+    async with crdtkv.embedded() as collected:
+        operator = Operator(local=collected)
+        await operator.revert(good, bad, later=later)
+        assert operator.listed == ["register/k"]
 
 
 async def test_a_repeat_keeps_later_writes_that_look_like_the_damage(kv, operator):
