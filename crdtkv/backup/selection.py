@@ -88,6 +88,12 @@ class Selection:
                         f"or rolled back. For the data from before that, pass --name {before.name}; if nothing was "
                         f"lost or it has been restored, pass --name {line.newest().name}. --at can continue from either"
                     )
+            for lost_one in filter(line.succeeds, timelines):
+                if not line.outlasts(lost_one):
+                    self._note(
+                        "the latest data is that of a rebuilt cluster. For writes of the lost one that it lacks, "
+                        f"pass --name {lost_one.newest().name}, which --at can continue from"
+                    )
         return line.backups
 
     def at(self, backups: list[Manifest], at_ms: int | None, may_be_incomplete: bool) -> Selected:

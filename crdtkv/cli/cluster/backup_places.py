@@ -101,7 +101,8 @@ def _named(selection: Selection, name: str | None) -> Manifest:
         complain(f"the latest backup is {manifest.name}")
     if archived_ms := selection.archived_after(manifest):
         complain(
-            f"the archive goes on to {shown_time(archived_ms)}: to get the writes since the backup, use --at latest"
+            f"the archive goes on to {shown_time(archived_ms)}: to get the writes since the backup, use --at latest "
+            f"--name {manifest.name}"
         )
         if name != manifest.name and sys.stdin.isatty():
             typer.confirm("Rebuild without them?", abort=True, err=True)

@@ -292,6 +292,7 @@ class Story:
         earlier = ""
         if self.is_archived and self.random.random() < 0.2:  # the operator forgets the archive at first
             earlier = oracle.run("restore", "--name", backup.name, *selected).output["stderr"]
+            sources = sources[2:]
             self.machine.sleep(self.random.uniform(0, 3))
         for source in sources:
             done = oracle.run("restore", *source, *selected, **self._interruption())

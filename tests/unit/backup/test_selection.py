@@ -96,8 +96,9 @@ def test_a_second_rehearsal_replaces_only_the_first(stored):
 
 
 @pytest.mark.parametrize(("new", "ledger"), [(REBUILT, None), (SPARE, archived(2, identity=REAL))])
-def test_a_rebuilt_cluster_continues_in_the_same_destination(stored, new, ledger):
+def test_a_rebuilt_cluster_continues_in_the_same_destination(stored, new, ledger, capsys):
     assert latest(stored(of(REAL, 1), of(new, 3, ["orders"]), ledger=ledger), REBUILDING) == "at3"
+    assert "For writes of the lost one that it lacks, pass --name at1" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("new", [REBUILT, cluster("aijk", "main:1", "1")], ids=["empty cluster", "lost shard"])
