@@ -89,11 +89,15 @@ BYTES: Codec[bytes] = _Only(bytes)
 TEXT: Codec[str] = _Only(str)
 
 
-def model(of: type[V]) -> Codec[V]:
-    """Return the codec of a pydantic model, or of any type that pydantic can validate, such as `list[int]`."""
+def model(of: type[V], *, strict_lists: bool = False) -> Codec[V]:
+    """Return the codec of a pydantic model, or of any type that pydantic can validate, such as `list[int]`.
+
+    `modify` and `update` keep stored fields that the model does not know. If they cannot tell what became of an item of
+    a list, they drop its unknown fields and log a warning; with `strict_lists`, they raise `InvalidRequest` instead.
+    """
     from crdtkv.client.model_codec import Model  # noqa: PLC0415 - pydantic takes a fifth of the package's import
 
-    return Model(of)
+    return Model(of, strict_lists)
 
 
 def encoded(codec: Codec[V], value: V, replaced: list[Any] | None = None) -> bytes:

@@ -10,6 +10,7 @@ Reading accepts every form, and is lax even if a model is strict: stored data ha
 """
 
 import contextlib
+import logging
 import math
 from collections import defaultdict
 from collections.abc import Callable
@@ -28,6 +29,8 @@ from crdtkv.client.model_differences import differences, parts_of
 from crdtkv.client.unknown_fields import UnknownField, unknown_fields
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ValueTooLarge
+from crdtkv.logs.log_text import LineRate
+from crdtkv.runtime import clock
 
 # Types that CBOR encodes without conversion.
 _SCALARS = (
@@ -38,11 +41,17 @@ _DIFFERS = "decodes to a different value"
 
 _Form = Callable[[TypeAdapter[Any], Any], object]
 
+log = logging.getLogger("crdtkv.client")
+_warnings = LineRate()
+
 
 class Model(Generic[V]):
     """Accepts values of a pydantic model, or of any type that pydantic can validate."""
 
-    def __init__(self, of: type[V]) -> None:
+    def __init__(self, of: type[V], strict_lists: bool = False) -> None:
+        if not isinstance(strict_lists, bool):
+            raise InvalidRequest(f"strict_lists must be True or False, not {strict_lists!r:.40}")
+        self._strict_lists = strict_lists
         self._adapter: TypeAdapter[V] = TypeAdapter(of)
         self._name = getattr(of, "__name__", str(of))
         self._forms = list(_FORMS)
@@ -71,9 +80,12 @@ class Model(Generic[V]):
         # In another form than the stored one, known fields may have other names.
         form, plain = self._dump(checked, sorted(self._forms, key=lambda form: self._unknown_bytes(form, olds)))
         by_name: dict[Any, list[UnknownField]] = defaultdict(list)
+        doubts: list[str] = []
         for stored, old in olds:
-            for field in unknown_fields(stored, form(self._adapter, old), plain):
+            for field in unknown_fields(stored, form(self._adapter, old), plain, doubts):
                 by_name[field.name].append(field)
+        if doubts:
+            self._report(doubts[0])
         for fields in by_name.values():
             for field in fields:
                 field.owner.setdefault(field.name, field.value)
@@ -92,6 +104,16 @@ class Model(Generic[V]):
             return self._adapter.validate_python(plain, strict=False)
         except ValidationError as error:
             raise InvalidRequest(f"the stored value is not a valid {self._name}: {_first_line(error)}") from None
+
+    def _report(self, doubt: str) -> None:
+        text = (
+            f"{doubt}, which the model does not know, and it is unclear what became of that item: give the items an "
+            '`id`, or set extra="allow" on their model'
+        )
+        if self._strict_lists:
+            raise InvalidRequest(text)
+        if line := _warnings.admit(f"a change of {self._name} drops unknown fields: {text}", clock.monotonic_s()):
+            log.warning("%s", line)
 
     def _checked(self, value: V) -> V:
         try:
@@ -141,7 +163,7 @@ class Model(Generic[V]):
             dumps = [(stored, form(self._adapter, old)) for stored, old in olds]
         except Exception:
             return math.inf
-        fields = [field for stored, known in dumps for field in unknown_fields(stored, known, known)]
+        fields = [field for stored, known in dumps for field in unknown_fields(stored, known, known, [])]
         return sum(len(cbor.encode_value(field.value)) for field in fields)
 
 

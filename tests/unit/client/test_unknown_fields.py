@@ -5,6 +5,8 @@ from pydantic import AliasChoices, BaseModel, Field
 
 import crdtkv
 import crdtkv.sync
+from crdtkv.client import model_codec
+from crdtkv.logs.log_text import LineRate
 
 
 class Line(BaseModel, frozen=True):
@@ -29,9 +31,9 @@ def kv():
 
 @pytest.fixture(params=["modify", "update"])
 def changed(request, kv):
-    def change(of, stored, function):
+    def change(of, stored, function, **options):
         kv.put("key", stored)
-        getattr(kv.bucket("default", of=crdtkv.model(of)), request.param)("key", function)
+        getattr(kv.bucket("default", of=crdtkv.model(of, **options)), request.param)("key", function)
         return kv.get("key")
 
     return change
@@ -88,6 +90,7 @@ class Event(BaseModel):
         ([A, B], [Line(sku="b", count=3)]),
         ([A, B], [Line(sku="a", count=2), Line(sku="b", count=1)]),
         ([A, A | {"gift": False}], [Line(**A)]),
+        ([A, {"sku": "a", "count": 1}], [Line(**A)]),
         ([A, B | {"sku": "a"}], [Line(sku="a", count=3)]),
         ([A], [Line(sku="a", count=2), Line(sku="a", count=3)]),
         ([{"name": "a", "gift": True}], [Tag(name="b")]),
@@ -97,15 +100,22 @@ class Event(BaseModel):
         "edited and moved",
         "swapped",
         "twins",
+        "a twin without the field",
         "same key before",
         "same key after",
         "only a key",
     ],
 )
-def test_a_change_is_refused_if_a_field_could_end_up_on_another_item(changed, kv, stored, items):
-    with pytest.raises(crdtkv.InvalidRequest, match=r"lines\.\d has the field 'gift'"):
-        changed(dict[str, list[type(items[0])]], {"lines": stored}, lambda _: {"lines": items})
+def test_a_field_that_could_end_up_on_another_item_is_dropped_unless_lists_are_strict(
+    changed, kv, caplog, monkeypatch, stored, items
+):
+    monkeypatch.setattr(model_codec, "_warnings", LineRate())
+    change = dict[str, list[type(items[0])]], {"lines": stored}, lambda _: {"lines": items}
+    with pytest.raises(crdtkv.InvalidRequest, match=r"lines\.\d has the field 'gift'") as refusal:
+        changed(*change, strict_lists=True)
     assert kv.get("key") == {"lines": stored}
+    assert changed(*change) == {"lines": [B if item == Line(**B) else item.model_dump() for item in items]}
+    assert caplog.messages == [f"a change of dict drops unknown fields: {refusal.value}"]
 
 
 def test_an_item_with_another_id_is_another_item(changed):
