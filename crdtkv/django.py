@@ -7,7 +7,7 @@ CACHES = {
         "OPTIONS": {"datacenter": "eu", "bucket": "default", "consistency": "ONE"},  # see `crdtkv.connect`
     }
 }
-SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+SESSION_ENGINE = "crdtkv.django"
 
 The last write wins. `add`, `incr` and `decr` are conditional writes, so they are atomic and do not fail over to another
 data center; with the option `"atomic": False` it is the other way around. A session that is saved unchanged is only
@@ -18,12 +18,13 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from asgiref.sync import sync_to_async
+from django.contrib.sessions.backends import cache as cached_sessions
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
 from crdtkv.adapters.pickled_cache import PickledCache, snapshot
 from crdtkv.adapters.shared_clients import shared_client
 from crdtkv.client.targets import Target
-from crdtkv.errors import without_errors
+from crdtkv.errors import CrdtkvError, InvalidKey, without_errors
 
 #: The prefix of all keys, so that `clear` deletes only cache entries.
 PREFIX = "cache:"
@@ -142,3 +143,24 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def _ttl(self, timeout: Any) -> float | None:
         return self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout  # type: ignore[no-any-return]
+
+
+class SessionStore(cached_sessions.SessionStore):  # type: ignore[misc]
+    """The session engine. Django's own takes any error for a missing session, and deletes the visitor's cookie."""
+
+    def load(self) -> Any:
+        """Return the data of the session. Raises `CrdtkvError` if the cluster cannot tell whether there is one."""
+        try:
+            data = self._cache.get(self.cache_key)
+        except Exception as error:
+            if isinstance(error, CrdtkvError) and not isinstance(error, InvalidKey):
+                raise
+            data = None  # the cookie is malformed, or the session cannot be unpickled
+        if data is None:
+            self._session_key = None
+            return {}
+        return data
+
+    async def aload(self) -> Any:
+        """Run `load` in a thread."""
+        return await sync_to_async(self.load)()

@@ -21,7 +21,7 @@ settings.configure(
     ALLOWED_HOSTS=["127.0.0.1"],
     ROOT_URLCONF=__name__,
     MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
-    SESSION_ENGINE="django.contrib.sessions.backends.cache",
+    SESSION_ENGINE="crdtkv.django",
     CACHES={"default": {"BACKEND": "crdtkv.django.Cache", "LOCATION": os.environ["NODES"]}},
 )
 kv = crdtkv.sync.connect(os.environ["NODES"])

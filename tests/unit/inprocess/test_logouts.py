@@ -1,4 +1,7 @@
-"""In no session adapter does a page view undo a logout. A site runs a function on the session of a request."""
+"""In no session adapter does a page view undo a logout, or an outage cause one.
+
+A site runs a function on the session of a request.
+"""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -7,19 +10,19 @@ import flask
 import flask_session
 import pytest
 import starsessions
-from django.contrib.sessions.backends.cache import SessionStore
 from starlette.requests import HTTPConnection
 
 import crdtkv.cachelib
 import crdtkv.django
 import crdtkv.starsessions
+from crdtkv.client.request_executor import RequestExecutor
 
 pytestmark = pytest.mark.crdtkv(nodes=1)
 LIFETIME_S = 3600
 
 
 def django_site(cluster, datacenter):
-    class Session(SessionStore):
+    class Session(crdtkv.django.SessionStore):
         modified = False
 
         def __init__(self, key):  # without global settings
@@ -131,3 +134,17 @@ def test_a_page_view_that_puts_a_value_back_does_not_undo_a_logout(sites):
 
     eu(cookie, view)
     assert user_at(eu, cookie) is None
+
+
+@pytest.mark.interpreted
+def test_a_failed_read_is_not_taken_for_a_missing_session(sites, monkeypatch):
+    def refuse(*_):
+        raise crdtkv.Unavailable(1, 0)
+
+    eu, _, cookie = sites
+    with monkeypatch.context() as outage:
+        outage.setattr(RequestExecutor, "entry", refuse)
+        with pytest.raises(crdtkv.Unavailable):
+            user_at(eu, cookie)
+    assert user_at(eu, cookie) == ["ada"]
+    assert user_at(eu, "no-such-session") is None
