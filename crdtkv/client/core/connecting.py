@@ -1,7 +1,8 @@
 """`Connect`: discovers the data centers from the addresses of `connect`.
 
-The client dials every address, and requests the topology from the first node of each data center that answers. Once a
-data center is known, the client waits for the others a short time only, and longer while the preferred one is missing.
+The client dials every address, and requests the topology from the first node of each data center that answers. If that
+node fails or is slow, it asks the next one, or the same one again, until the timeout. Once a data center is known, the
+client waits for the others a short time only, and longer while the preferred one is missing.
 Then it waits a short time for links to the nodes of the first data center, so that its first requests go to replicas;
 behind a published port or a NAT these may have no address that the client reaches, and the node that answered serves.
 """
@@ -14,7 +15,6 @@ from crdtkv.client.core.datacenter import has_node_at
 from crdtkv.client.core.failover import Failover
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
-from crdtkv.client.core.routing import TOPOLOGY_TIMEOUT_S
 from crdtkv.client.core.timers import Timer
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
@@ -24,6 +24,8 @@ MOMENT_S = 0.5
 MOMENT_FOR_OTHERS_S = 0.1
 #: The wait for links to all nodes of the first data center.
 LINKS_S = 0.3
+#: While a topology is missing, one more node is asked at this interval.
+ASK_AGAIN_S = 0.25
 
 
 class Connect(Call):
@@ -44,6 +46,9 @@ class Connect(Call):
         #: Addresses whose data center is still unknown.
         self._pending: dict[int, NodeLink] = {}
         self._met: set[str] = set()
+        #: The links with a request in flight, and the data centers that were asked in this interval.
+        self._asking: set[int] = set()
+        self._asked: set[str] = set()
         self._has_met = False
         self._deadline = 0.0
         self._timer: Timer | None = None
@@ -55,15 +60,16 @@ class Connect(Call):
         self._contacts = [parts.routing.dial("", host, port) for host, port in self._addresses]
         self._pending = {contact.number: contact for contact in self._contacts}
         self._wake_at(self._deadline)
+        parts.timers.at(parts.step.now + ASK_AGAIN_S, self._ask_again)
 
     def linked(self, link: NodeLink) -> None:
-        """Handle a link that was opened or refused."""
+        """Handle a link that was opened, lost or refused."""
         if self.is_over:
             return
         if self._has_met:
             self._wait_for_links()
         elif link.number in self._pending:
-            self._meet(link)
+            self._meet()
 
     def described(self, link: NodeLink, reply: TopologyReply | None) -> None:
         """Handle a node's description of its data center, None if it did not answer."""
@@ -71,26 +77,35 @@ class Connect(Call):
         name = link.server.datacenter
         if self._has_met or self.is_over:
             return
+        self._asking.discard(link.number)
         if reply is None:
-            self._met.discard(name)
-        else:
+            self._asked.discard(name)
+            return
+        if name not in self._met:
+            self._met.add(name)
             first = self._contacts[0].address
             rank = self._policy.rank(name, link.address == first or has_node_at(reply, [first]))
             if rank is not None:
                 self.parts.routing.add(name, rank, reply)
-        self._settled(link)
+        self._meet()
 
-    def _meet(self, contact: NodeLink) -> None:
-        """Request the topology from a node, unless another node of its data center was asked."""
-        if contact.server is None or contact.server.datacenter in self._met:
-            self._settled(contact)
-            return
-        self._met.add(contact.server.datacenter)
-        contact.ask(TopologyRequest(contact.next_id()), _TopologyQuery(self, contact), TOPOLOGY_TIMEOUT_S)
+    def _ask_again(self) -> None:
+        if not (self._has_met or self.is_over):
+            self.parts.timers.at(self.parts.step.now + ASK_AGAIN_S, self._ask_again)
+            self._asked.clear()
+            self._meet()
 
-    def _settled(self, contact: NodeLink) -> None:
-        """Note that an address is settled; shorten the wait for the others once a data center is known."""
-        self._pending.pop(contact.number, None)
+    def _meet(self) -> None:
+        """Request the missing topologies; shorten the wait for the others once a data center is known."""
+        for number, contact in list(self._pending.items()):
+            name = "" if contact.server is None else contact.server.datacenter
+            if contact.refused is not None or name in self._met:
+                del self._pending[number]
+            elif contact.is_open and name not in self._asked and number not in self._asking:
+                self._pending[number] = self._pending.pop(number)  # its turn comes last
+                self._asking.add(number)
+                self._asked.add(name)
+                contact.ask(TopologyRequest(contact.next_id()), _TopologyQuery(self, contact), self._timeout_s)
         views = self.parts.routing.views
         if not self._pending:
             self._all_met()
@@ -130,10 +145,10 @@ class Connect(Call):
         if not routing.views and error is None:
             tried = ", ".join("{}:{}".format(*address) for address in self._addresses)
             whose = f" of data center {self._policy.home}" if self._policy.home and self._policy.others == () else ""
-            error = NoNodeReachable(
-                f"no node{whose} answers at {tried}: check that the cluster is running and whether it requires "
-                "certificates"
-            )
+            advice = "check that the cluster is running and whether it requires certificates"
+            if any(contact.server is not None for contact in self._pending.values()):
+                advice = "a node accepted the connection, but did not respond in time; retry, or raise the timeout"
+            error = NoNodeReachable(f"no node{whose} answers at {tried}: {advice}")
         if error is None:
             policy = self._policy.with_home(routing.views[0].name)
             routing.drop([view for view in routing.views if policy.rank(view.name, is_first_address=False) is None])

@@ -85,8 +85,10 @@ class Discovery:
             link.ask(TopologyRequest(link.next_id()), _Query(self, link, name), TOPOLOGY_TIMEOUT_S)
 
     def described(self, link: NodeLink, name: str, reply: TopologyReply | None) -> None:
-        """Handle a node's description of its data center, None if it did not answer: it is asked again when linked."""
+        """Handle a node's description of its data center, None if it did not answer: it is asked again soon."""
         self._asked.discard(name)
+        if reply is None:
+            self._timers.at(self._step.now + RESEED_S, lambda: self.linked(link))
         if reply is None or self._is_known(name):
             return
         rank = self.policy.rank(name, link.address in self._seeds[:1] or has_node_at(reply, self._seeds[:1]))

@@ -3,13 +3,13 @@
 from dataclasses import replace
 from random import Random
 
-from crdtkv import InvalidRequest, NoNodeReachable, ProtocolError
+from crdtkv import InvalidRequest, NoNodeReachable, Overloaded, ProtocolError
 from crdtkv.client.core.client_core import ClientCore
-from crdtkv.client.core.connecting import LINKS_S, MOMENT_S, Connect
+from crdtkv.client.core.connecting import ASK_AGAIN_S, LINKS_S, MOMENT_S, Connect
 from crdtkv.client.core.effects import HangUp
 from crdtkv.client.core.events import LinkDown, LinkUp
 from crdtkv.client.core.failover import Failover
-from crdtkv.wire.client_messages import TopologyRequest
+from crdtkv.wire.client_messages import ErrorReply, TopologyRequest
 from crdtkv.wire.messages import Hello
 from tests.unit.client.core.stage import Stage, topology, topology_reply
 
@@ -129,3 +129,35 @@ def test_the_data_center_of_the_first_address_is_home_whichever_of_its_nodes_ans
         meeting.greet(address)
         meeting.tell(address, port=7401)
     assert [(view.name, view.rank) for view in meeting.stage.core.routing.views] == [("eu", 0), ("us", 1)]
+
+
+def test_a_node_is_asked_again_after_a_lost_link_or_an_error_and_may_take_the_whole_timeout() -> None:
+    meeting = Meeting("eu-1", timeout_s=30)
+    meeting.greet("eu-1")
+    meeting.stage.sent.clear()
+    meeting.stage.step(LinkDown(meeting.contact("eu-1"), None))
+    meeting.greet("eu-1")
+    (request,) = meeting.stage.sent.pop("eu-1")
+    meeting.stage.receive(meeting.contact("eu-1"), ErrorReply.of(request.id, Overloaded("busy")))
+    assert not meeting.stage.sent
+    meeting.stage.advance(29)
+    meeting.tell("eu-1")
+    assert meeting.names == ["eu"]
+
+
+def test_the_next_node_is_asked_if_one_refuses_or_is_slow() -> None:
+    meeting = Meeting("eu-1", "eu-2", "eu-3", "us-1")
+    for address in ("eu-1", "eu-2", "eu-3"):
+        meeting.greet(address)
+    meeting.stage.step(LinkDown(meeting.contact("eu-1"), Overloaded("too many connections")))
+    meeting.stage.advance(ASK_AGAIN_S)
+    meeting.tell("eu-3")
+    meeting.tell("eu-2")
+    assert meeting.names == ["eu"]
+
+
+def test_the_error_for_a_slow_node_does_not_blame_certificates() -> None:
+    meeting = Meeting("eu-1")
+    meeting.greet("eu-1")
+    meeting.stage.advance(5)
+    assert "did not respond in time" in str(meeting.stage.ended[meeting.call])

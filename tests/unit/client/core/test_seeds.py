@@ -4,6 +4,7 @@ import pytest
 
 from crdtkv.client.core.discovery import LINKS_S, RESEED_S
 from crdtkv.client.core.events import Closed, LinkUp
+from crdtkv.client.core.routing import TOPOLOGY_TIMEOUT_S
 from crdtkv.ring.topology import RingNode, Topology
 from crdtkv.wire.client_messages import TopologyRequest
 from crdtkv.wire.messages import Hello
@@ -59,3 +60,16 @@ def test_a_closed_client_dials_nothing(cut_off):
     cut_off.stage.step(Closed())
     cut_off.stage.advance(3 * RESEED_S)
     assert not dialed(cut_off)
+
+
+def test_a_data_center_that_is_found_later_is_asked_until_it_answers():
+    meeting = Meeting("eu-1", "us-1")
+    meeting.greet("eu-1")
+    meeting.tell("eu-1")
+    meeting.stage.up("eu-2")
+    meeting.stage.advance(1)
+    meeting.greet("us-1")
+    meeting.stage.take("us-1", TopologyRequest)
+    meeting.stage.advance(TOPOLOGY_TIMEOUT_S + 2 * RESEED_S)
+    meeting.tell("us-1")
+    assert meeting.names == ["eu", "us"]
