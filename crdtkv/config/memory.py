@@ -36,6 +36,9 @@ SHARES: Final = {
     "watch_prefix_bytes": (2, 2, 64 * MIB),  # of polls that wait for a change, and for a later step
     "segments": (6, 8, 1 << 23),
 }
+#: For each setting of a size: how often it counts, and its ninths of a budget unless it is configured. There are three
+#: memtables, and the entry cache has a reserve of its own size.
+SIZES: Final = {"entry_cache_mib": (2, 2), "block_cache_mib": (1, 3), "write_buffer_mib": (3, 3)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +76,29 @@ class MemoryBudget:
 
 
 def ninth_mib(memory_mib: int) -> int:
-    """Return the unit in which a budget is divided: seven go to caches and memtables, one to buffers and queues."""
+    """Return the unit in which a budget is divided: eight go to caches and memtables, one to buffers and queues."""
     return (memory_mib - BASE_MIB) // 9
+
+
+def sizes_in(memory_mib: int, configured: dict[str, int]) -> dict[str, int]:
+    """Return all `SIZES`. The `configured` ones shrink only to leave the others as much as the smallest budget does."""
+    room_mib, shares = 8 * ninth_mib(memory_mib), sum(SIZES[name][1] for name in SIZES if name not in configured)
+    scale = min(1.0, (room_mib - shares * ninth_mib(MEMORY_MIB_MIN)) / max(_cost_mib(configured), 1))
+    sizes = {name: max(int(size * scale), min(size, 1)) for name, size in configured.items()}
+    share_mib = (room_mib - _cost_mib(sizes)) // max(shares, 1)
+    sizes.setdefault("entry_cache_mib", share_mib)
+    sizes.setdefault("write_buffer_mib", min(share_mib, 128))  # a start replays the log of the last memtable
+    sizes.setdefault("block_cache_mib", room_mib - _cost_mib(sizes))
+    return sizes
+
+
+def memory_mib_for(sizes: dict[str, int]) -> int:
+    """Return a budget that has room for all `SIZES`."""
+    return BASE_MIB + 9 * (_cost_mib(sizes) // 8 + 1)
+
+
+def _cost_mib(sizes: dict[str, int]) -> int:
+    return sum(SIZES[name][0] * size for name, size in sizes.items())
 
 
 def budget_of(memory_mib: int | None) -> MemoryBudget:

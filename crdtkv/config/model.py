@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 
 from crdtkv.config.addresses import check_host, check_monitor_url, check_nats_url, comma_separated
-from crdtkv.config.memory import MEMORY_MIB_MIN, MemoryBudget, budget_of, ninth_mib
+from crdtkv.config.memory import MEMORY_MIB_MIN, SIZES, MemoryBudget, budget_of, sizes_in
 from crdtkv.config.section import Section
 from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.ring.catalog import PAUSED
@@ -119,9 +119,9 @@ class StorageConfig(Section):
     """Memory and disk use of each node."""
 
     memory_mib: int | None = Field(default=None, ge=MEMORY_MIB_MIN)
-    """Resident memory of a node, including the interpreter and RocksDB's indexes and filters. If set, it overrides the
-    next three settings and sizes all buffers and queues. If none of the four is set, a node takes half of its cgroup
-    limit. Without a limit, it needs about 400, and more under overload."""
+    """Resident memory of a node, including the interpreter and RocksDB's indexes and filters. It sizes all caches,
+    buffers and queues; any of the next three settings that you change takes its share first. If unset, a node takes
+    half of its cgroup limit. Without a limit, it needs about 400, and more under overload."""
     entry_cache_mib: int = Field(default=32, ge=0)
     """Size of the cache of decoded entries."""
     block_cache_mib: int = Field(default=64, ge=1)
@@ -146,10 +146,12 @@ class StorageConfig(Section):
         """These settings with `memory_mib` divided among the caches and three memtables, less a reserve."""
         if self.memory_mib is None:
             return self
-        ninth = ninth_mib(self.memory_mib)
-        memtable = min(ninth, 128)  # a start replays the log of the last memtable
-        sizes = {"entry_cache_mib": ninth, "block_cache_mib": 6 * ninth - 3 * memtable, "write_buffer_mib": memtable}
-        return self.model_copy(update=sizes)
+        return self.model_copy(update=sizes_in(self.memory_mib, self.changed_sizes))
+
+    @property
+    def changed_sizes(self) -> dict[str, int]:
+        """The sizes of caches and memtables that differ from their defaults."""
+        return self.model_dump(include={*SIZES}, exclude_defaults=True)
 
     @property
     def budget(self) -> MemoryBudget:

@@ -10,32 +10,36 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from crdtkv.config.memory import MEMORY_MIB_MIN, MIB
+from crdtkv.config.memory import MEMORY_MIB_MIN, MIB, SIZES, memory_mib_for
 from crdtkv.config.model import StorageConfig
 
 _PROCESS = Path("/proc/self")
 #: The files with a limit. That of v1 includes the ancestors, even those that a container does not see.
 _LIMITS = {"memory.max": r"(\d+)", "memory.high": r"(\d+)", "memory.stat": r"hierarchical_memory_limit (\d+)"}
-#: The settings that a budget would override.
-_SIZES = {"entry_cache_mib", "block_cache_mib", "write_buffer_mib"}
 
 log = logging.getLogger("crdtkv.node")
 
 
 def with_budget(storage: StorageConfig, limit_mib: int | None, nodes: int) -> StorageConfig:
-    """Return the settings of one of several `nodes` that share a limit, and log its budget. Explicit sizes win."""
+    """Return the settings of one of several `nodes` that share a limit, and log its budget."""
+    storage = _budgeted(storage, limit_mib, nodes)
+    for name, size_mib in storage.changed_sizes.items():
+        if (granted_mib := getattr(storage.sized, name)) < size_mib:
+            log.warning("storage.%s = %d does not fit into the memory budget: using %d", name, size_mib, granted_mib)
+    return storage
+
+
+def _budgeted(storage: StorageConfig, limit_mib: int | None, nodes: int) -> StorageConfig:
     if storage.memory_mib is not None:
         log.info("memory budget: %d MiB, from storage.memory_mib", storage.memory_mib)
         if limit_mib is not None and storage.memory_mib * nodes > limit_mib:
             log.warning("storage.memory_mib does not fit into the cgroup limit of %d MiB", limit_mib)
         return storage
-    if storage.model_dump(include=_SIZES) != StorageConfig().model_dump(include=_SIZES):
-        log.info("memory budget: none, because cache or memtable sizes are configured")
-        return storage
     if limit_mib is None:
         log.info("memory budget: none, because there is neither storage.memory_mib nor a cgroup limit")
         return storage
-    memory_mib = max(limit_mib // (2 * nodes), MEMORY_MIB_MIN)
+    needed_mib = memory_mib_for(storage.model_dump(include={*SIZES})) if storage.changed_sizes else 0
+    memory_mib = max(limit_mib // (2 * nodes), min(needed_mib, limit_mib // nodes), MEMORY_MIB_MIN)
     shared = f" for {nodes} nodes" if nodes > 1 else ""
     log.info("memory budget: %d MiB, from the cgroup limit of %d MiB%s", memory_mib, limit_mib, shared)
     if memory_mib * nodes > limit_mib:

@@ -68,10 +68,14 @@ def test_a_system_without_control_groups_has_no_limit(tmp_path):
         ({}, 2048, 9, 256, True),
         ({"memory_mib": 1800}, 2048, 1, 1800, False),
         ({"memory_mib": 4096}, 2048, 1, 4096, True),
-        ({"block_cache_mib": 512}, 2048, 1, None, False),
+        ({"block_cache_mib": 512}, 2048, 1, 1024, False),
+        ({"block_cache_mib": 1200}, 2048, 1, 1699, False),
+        ({"block_cache_mib": 4096}, 2048, 1, 2048, True),
+        ({"entry_cache_mib": 256}, None, 1, None, False),
+        ({"entry_cache_mib": 512, "memory_mib": 512}, None, 1, 512, True),
     ],
 )
-def test_nodes_share_half_of_the_limit_unless_sizes_are_set(caplog, settings, limit_mib, nodes, memory_mib, warns):
+def test_nodes_share_half_of_the_limit_unless_sizes_need_more(caplog, settings, limit_mib, nodes, memory_mib, warns):
     caplog.set_level(logging.INFO, "crdtkv.node")
     chosen = with_budget(StorageConfig(**settings), limit_mib, nodes)
     assert chosen == StorageConfig(**settings | {"memory_mib": memory_mib})
