@@ -254,7 +254,6 @@ class Compacting:
                     await asyncio.wait([compaction])
             compaction.exception()
             raise
-        self._store.check_background()
 
 
 def _fold(start: bytes, core: NodeCore) -> tuple[bytes | None, int]:

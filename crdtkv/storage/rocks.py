@@ -55,6 +55,8 @@ _MIB = 1024 * 1024
 COPY_TIMEOUT_S = 300.0
 #: Where threads are not counted separately, the sleeps of others count too.
 _THREAD: int = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
+#: Failed flushes and compactions since the store was opened, including those that RocksDB has recovered from.
+_ERRORS = "rocksdb.background-errors"
 #: The lines of the property `rocksdb.sstables`.
 _TABLE = re.compile(r"^ (\d+):\d+\[", re.MULTILINE)
 _BLOB_FILE = re.compile(r"^blob_file_number: (\d+) .*total_blob_bytes: (\d+) .*garbage_blob_bytes: (\d+)", re.MULTILINE)
@@ -111,6 +113,7 @@ class RocksStore:
         if self._number("rocksdb.total-sst-files-size"):
             self._pace.missed(monotonic())  # until trials show that the page cache has the files
         self._is_stalled = False
+        self._errors_before_backlog = 0
         #: The backlog is looked at whenever this many bytes have been written, and at once after a start.
         self._look_every_bytes = self._unseen_bytes = write_buffer_mib * _MIB // 16
 
@@ -175,8 +178,10 @@ class RocksStore:
                 or self._number("rocksdb.num-files-at-level0") >= STALL_TABLES
                 or self._number("rocksdb.estimate-pending-compaction-bytes") >= STALL_BYTES
             )
+            if not is_behind:
+                self._errors_before_backlog = self._number(_ERRORS)
             # A backlog that cannot be written never shrinks: let the next write report the error.
-            self._is_stalled = is_behind and not self._number("rocksdb.background-errors")
+            self._is_stalled = is_behind and self._number(_ERRORS) == self._errors_before_backlog
         return self._is_stalled
 
     def scan(self, start: bytes, stop: bytes, limit: int, limit_bytes: int = SCAN_BYTES) -> list[Row]:
@@ -322,19 +327,23 @@ class RocksStore:
         """Rewrite all tables, and this share of the blob files; blocks, allowed from one other thread.
 
         Raises:
-            StorageError: RocksDB could not store its options. Data is not affected.
+            StorageError: a flush or a compaction has failed, or RocksDB could not store its options.
         """
+        errors = self._number(_ERRORS)
         options = CompactOptions()
         options.set_exclusive_manual_compaction(False)
         options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         self._is_compacting = True
         try:
+            self.flush()  # while an earlier error stops RocksDB, `compact_range` silently does nothing
             self._collect(collected_share > 0, collected_share)
             self._db.compact_range(None, None, options)
         finally:
             self._is_compacting = False
         if not self._is_cancelled:
             self._collect(False, blob_policy.COLLECTED_SHARE)
+            if self._number(_ERRORS) > errors:
+                raise StorageError(f"{self.directory}: a compaction has failed: check the free space and the file LOG")
 
     def flush(self) -> None:
         """Write the memtable to a table; blocks, allowed from any thread. Raises `StorageError`."""
@@ -347,11 +356,6 @@ class RocksStore:
     def is_compacting(self) -> bool:
         """Whether `compact` is running."""
         return self._is_compacting
-
-    def check_background(self) -> None:
-        """Raise `StorageError` if a flush or a compaction has failed, which `compact` does not report."""
-        if self._number("rocksdb.background-errors"):
-            raise StorageError(f"{self.directory}: a compaction has failed: see the file LOG, and restart the node")
 
     def blob_files(self) -> list[blob_policy.BlobFile]:
         """Return the blob files in use, the oldest first. Raises `StorageError`."""

@@ -360,7 +360,9 @@ def test_damage_that_a_compaction_finds_is_reported_by_the_next_write(tmp_path: 
     store = RocksStore(tmp_path)
     store.put(row(1), b"overlaps the table")
     store.commit()
-    store.compact(1.0)
+    for _ in range(2):  # RocksDB does not even begin the second one
+        with pytest.raises(StorageError):
+            store.compact(1.0)
     store.put(row(2), b"refused")
     with pytest.raises(DamagedStore, match="writing failed: Corruption"):
         store.commit()

@@ -13,12 +13,14 @@ from crdtkv.bus import erasing, home
 from crdtkv.bus.streams import EMPTYING_BYTES
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import StorageError
 from crdtkv.local.certificates import with_certificates
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
 from crdtkv.node.kernel.events import ConsumerIdle
 from crdtkv.operations.survey import connect_to
 from crdtkv.server.data_directory import mark_damaged
+from tests.contract.test_erasure import erase, opened
 from tests.files import holding, secret
 from tests.integration import program
 from tests.integration.conftest import DATACENTERS
@@ -230,6 +232,23 @@ async def test_full_disks_are_emptied_by_a_few_deletes_and_by_a_truncation(tmp_p
         await kv.truncate_bucket("default")
         await eventually(full, lambda names: not names)
         await kv.put("new", 1, consistency="LOCAL_ALL")
+
+
+async def test_erasure_resumes_after_a_compaction_has_run_out_of_space(tmp_path, small_disk):
+    small_disk("disk")
+    disk = tmp_path / "disk"
+    async with opened(disk, free_space_floor_mib=0, write_buffer_mib=2) as (cluster, kv):
+        store = cluster.nodes["eu-1"].disk.store
+        await put_all(kv, {"gone": GONE} | {str(number): secret(number, 100_000) for number in range(40)})
+        store.compact(0)
+        (disk / "other").write_bytes(bytes(shutil.disk_usage(disk).free - (1 << 20)))
+        with pytest.raises(StorageError, match="space"):
+            store.compact(1)
+        assert store._number("rocksdb.background-errors")
+        (disk / "other").unlink()
+        await kv.delete("gone")
+        await eventually(lambda: erase(kv), lambda left: not left)
+        assert not holding(disk, GONE)
 
 
 async def test_erase_removes_the_expired_members_of_a_board_that_another_replica_has_written(tmp_path):
