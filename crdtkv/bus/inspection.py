@@ -5,22 +5,30 @@ It reads only. Where the `nats` CLI is at hand, that shows the same, and more.
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from datetime import datetime
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from nats.aio.msg import Msg
+from nats.js.api import ConsumerInfo
 from nats.js.client import JetStreamContext
-from nats.js.errors import NotFoundError
+from nats.js.errors import APIError, NotFoundError, ServiceUnavailableError
 
 from crdtkv.bus.connection import Connection
-from crdtkv.bus.session import CONNECT_S, FAULTS, Session, reason_of
+from crdtkv.bus.session import CONNECT_S, FAULTS, REQUEST_TIMEOUT_S, Session, reason_of
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire import subjects
+
+#: How long a NATS cluster may take to replace a leader.
+ELECTION_S = 20.0
+ASK_AGAIN_S = 0.5
+
+T = TypeVar("T")
 
 
 class ConsumerFigures(NamedTuple):
@@ -69,8 +77,8 @@ async def stream_of(config: ClusterConfig, datacenter: str) -> StreamFigures | N
     async with connected(config, datacenter) as client:
         js = client.jetstream(timeout=CONNECT_S)
         try:
-            info = await js.stream_info(names.stream)
-            consumers = await js.consumers_info(names.stream)
+            info = await _after_election(client, lambda: js.stream_info(names.stream))
+            consumers = await _after_election(client, lambda: _consumers_of(client, names.stream))
         except NotFoundError:
             return None
         state = info.state
@@ -108,7 +116,7 @@ async def messages_of(config: ClusterConfig, datacenter: str, count: int) -> lis
     async with connected(config, datacenter) as client:
         js = client.jetstream(timeout=CONNECT_S)
         try:
-            state = (await js.stream_info(names.stream)).state
+            state = (await _after_election(client, lambda: js.stream_info(names.stream))).state
         except NotFoundError:
             raise BusError(f"data center {datacenter} has no stream yet: do its nodes run?") from None
         found: list[StoredMessage] = []
@@ -147,6 +155,28 @@ async def events_of(
         while (event := await heard.get()) is not None:
             yield json.loads(event)
     raise BusError(client.denial or f"NATS of {datacenter} has closed the connection: later events are not shown")
+
+
+async def _after_election(client: Session, ask: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a request while a NATS cluster may be electing a leader."""
+    until_s = time.monotonic() + ELECTION_S
+    while True:
+        try:
+            return await ask()
+        except (TimeoutError, ServiceUnavailableError):
+            if not client.is_clustered or client.denial or time.monotonic() >= until_s:
+                raise
+        await asyncio.sleep(ASK_AGAIN_S)
+
+
+async def _consumers_of(client: Session, stream: str) -> list[ConsumerInfo]:
+    """List the consumers. NATS waits four seconds for those without a leader, which nats-py would silently omit."""
+    reply = json.loads((await client.request(f"$JS.API.CONSUMER.LIST.{stream}", timeout=REQUEST_TIMEOUT_S)).data)
+    if "error" in reply:
+        APIError.from_error(reply["error"])  # raises
+    if any(name.startswith(subjects.consumer_of("")) for name in reply.get("missing") or ()):
+        raise ServiceUnavailableError
+    return [ConsumerInfo.from_response(one) for one in reply["consumers"]]
 
 
 async def _time_of(js: JetStreamContext, stream: str, number: int) -> datetime | None:

@@ -9,6 +9,7 @@ import pytest
 
 import crdtkv
 from crdtkv.bus.connection import Connection
+from crdtkv.bus.inspection import stream_of
 from crdtkv.config.loader import dump
 from crdtkv.config.model import NatsConfig
 from crdtkv.errors import BusError
@@ -97,9 +98,14 @@ async def test_replication_continues_when_the_leader_of_three_servers_is_killed(
     await nothing_lags(eu, us)
     async with jetstream(config) as js:
         stream, bucket = await js.stream_info(STREAM), await js.stream_info(BUCKET)
+        await eventually(  # like an archiver's, this consumer is lost with its server
+            lambda: js.add_consumer(STREAM, num_replicas=1, inactive_threshold=600),
+            lambda consumer: consumer.cluster.leader == stream.cluster.leader,
+        )
     assert (stream.config.num_replicas, bucket.config.num_replicas) == (3, 3)
 
     await next(one for one in servers if one.name == stream.cluster.leader).kill()
+    assert [one.datacenter for one in (await stream_of(config, "eu")).consumers] == ["us"]
     await eu.put("from eu", 2)
     await us.put("from us", 3)
     await nothing_lags(eu, us)
