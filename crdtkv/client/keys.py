@@ -13,7 +13,7 @@ from crdtkv.client.ranges import RangeRead, narrowed
 from crdtkv.client.value_ref import BucketScope, Level, Ttl, ValueRef
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
-from crdtkv.ids import key_bytes
+from crdtkv.ids import key_bytes, parse_identity
 from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
 from crdtkv.wire.key_range import LAST, KeyRange
 
@@ -101,7 +101,7 @@ class Keys(Generic[V]):
     ) -> int:
         """Delete all keys with this prefix; return how many. A key that is written during the call may stay.
 
-        Bounded counters stay, because they cannot be deleted.
+        Bounded counters stay, because they cannot be deleted. Expired values are freed too, but not counted.
 
         Raises:
             InvalidRequest: the prefix is empty, which would delete everything.
@@ -127,10 +127,18 @@ class Keys(Generic[V]):
                     raise error
             found.clear()
 
-        async for key, entry in Keys(self._scope, types).scan(prefix, consistency=level, timeout=timeout):
+        keys = Keys[Any](self._scope, types)
+        async for key, entry in keys.scan(prefix, consistency=level, timeout=timeout):
             assert entry.state is not None
             found.append(self._scope.ref(entry.state.type_tag, key))
             count += 1
+            if len(found) == MANY_IN_FLIGHT:
+                await delete_found()
+        await delete_found()
+        # Nodes remove these by themselves only while they reach every replica.
+        timeout_s = checked_timeout(timeout, scanning.PAGE_TIMEOUT_S)
+        async for identity in scanning.expired(self._scope.executor, keys._prefixes(prefix), level, timeout_s):
+            found.append(ValueRef(self._scope, identity, parse_identity(identity).type_tag, ()))
             if len(found) == MANY_IN_FLIGHT:
                 await delete_found()
         await delete_found()

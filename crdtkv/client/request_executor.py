@@ -142,13 +142,14 @@ class RequestExecutor:
         level: ConsistencyLevel,
         timeout_s: float,
         skips: bool = False,
+        expired: bool = False,
     ) -> Page | None:
         """Read the first page of a range; return None if the cluster has no complete index yet.
 
         Raises the errors of `entry`.
         """
         pages: list[Page] = []
-        scan = RangeScan(keys, keys_only, page_rows, level, timeout_s, self.observations, 0, skips)
+        scan = RangeScan(keys, keys_only, page_rows, level, timeout_s, self.observations, 0, skips, expired)
         await self.host.run(scan, pages.append)
         return pages[0] if pages else None
 

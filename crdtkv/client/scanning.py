@@ -10,7 +10,7 @@ A scan first tries to read its whole prefix as one page of a range, which saves 
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
 from crdtkv.client.codecs import CBOR, Codec
@@ -19,7 +19,7 @@ from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.values import shown_key
 from crdtkv.errors import Unavailable
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.ring.token import partition_at, storage_key_of
+from crdtkv.ring.token import identity_in, partition_at, storage_key_of
 from crdtkv.wire.key_range import KeyRange
 
 PARTITIONS_AHEAD = 8
@@ -72,6 +72,22 @@ async def _read_if_few(
     if page is None or page.end is not None:
         return None
     return sorted(page.rows, key=lambda row: storage_key_of(row[0]))
+
+
+async def expired(
+    executor: RequestExecutor, prefixes: tuple[bytes, ...], level: ConsistencyLevel, timeout_s: float
+) -> AsyncIterator[bytes]:
+    """Yield the identities of the keys whose expired values still take space; none in a session or an older cluster."""
+    if executor.observations.seen is not None:
+        return
+    keys = KeyRange(prefixes)
+    with suppress(Unavailable):  # unlike a scan, a range needs all partitions in one data center
+        while page := await executor.range_page(keys, PAGE_ROWS, True, level, timeout_s, expired=True):
+            for identity, _ in page.rows:
+                yield identity
+            if page.end is None:
+                return
+            keys = keys.after(identity_in(page.end))
 
 
 async def by_partition(

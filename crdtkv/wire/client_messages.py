@@ -93,6 +93,8 @@ class RangeRequest(NamedTuple):
 
     With `skips`, the reply has no rows, and `next_after` is the first key that may show a value on some replica: None
     if there is none, and empty if not every replica has answered in time.
+
+    With `expired`, the rows name only the keys that show nothing, but whose expired values still take space.
     """
 
     id: int
@@ -106,6 +108,7 @@ class RangeRequest(NamedTuple):
     timeout_ms: int
     generation: int | None = None
     skips: bool | None = None
+    expired: bool | None = None
 
 
 class TopologyRequest(NamedTuple):

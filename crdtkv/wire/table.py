@@ -181,7 +181,7 @@ TABLE: Final[dict[str, list[Row]]] = {
             3, MutateRequest, FORWARDED, REQUEST | QUEUED | WRITES | CAN_WAIT, sizes.of_operation, keys.of_one, newer=1
         ),
         Row(69, ScanRequest, FORWARDED, REQUEST | QUEUED, newer=1),
-        Row(78, RangeRequest, FORWARDED, REQUEST | QUEUED, newer=2),
+        Row(78, RangeRequest, FORWARDED, REQUEST | QUEUED, newer=3),
         Row(61, WaitRequest, FROM_CLIENT | REMOTE, REQUEST | QUEUED, keys=keys.of_one),
         Row(15, WatchRequest, FROM_CLIENT, REQUEST, newer=1),
         Row(5, TopologyRequest, FROM_CLIENT, REQUEST),

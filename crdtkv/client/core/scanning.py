@@ -214,7 +214,7 @@ class RangeScan(PagedScan):
     """The keys of a range. It ends early, without a last page, if the cluster cannot answer from its indexes.
 
     With `skips`, it first moves past the keys that are deleted or expired on every replica. A session does not, because
-    it remembers the deletions that it has seen.
+    it remembers the deletions that it has seen. `expired` is as in `RangeRequest`, and not for sessions.
     """
 
     def __init__(
@@ -227,17 +227,20 @@ class RangeScan(PagedScan):
         observations: Observations,
         enough: int | None = None,
         skips: bool = False,
+        expired: bool = False,
     ) -> None:
         super().__init__(page_rows, level, timeout_s, observations, b"", enough)
         self._skips = skips and observations.seen is None
         self.keys = keys
         self._keys_only = keys_only
+        self._expired = expired
 
     def begin(self, parts: ClientParts) -> None:
         """Request the first page, unless a node may be too old to understand the request."""
         self.parts = parts
         self._skips = self._skips and all(view.features.range_skips for view in parts.routing.views)
-        if all(view.features.key_index for view in parts.routing.views):
+        features = [view.features for view in parts.routing.views]
+        if all(one.expired_ranges if self._expired else one.key_index for one in features):
             self._ask()
         else:
             self.end()
@@ -258,6 +261,8 @@ class RangeScan(PagedScan):
         request = RangeRequest(0, [*prefixes], start, stop, reverse, self.page_rows, self._keys_only, level, 0)
         if self._skips:
             request = request._replace(skips=True)
+        if self._expired:
+            request = request._replace(expired=True)
         return _PageCall(request, prefixes[0], max(prefixes[0], start), self.level, self.timeout_s, self)
 
     def _sort(self, rows: list[tuple[bytes, bytes]]) -> None:

@@ -28,6 +28,7 @@ from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.read.background_read_repair import BackgroundReadRepair
 from crdtkv.node.read.digest_reading import ClientRead, DigestReads, Shown
 from crdtkv.node.read.pages import PageRequest, Pages, RangePage
+from crdtkv.node.replica.expiry_queue import ENTRY_BYTES_MIN
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.requests.router import UNKNOWN, RequestRouter, check_linearizable, deadline_of
 from crdtkv.quorum.level import ConsistencyLevel
@@ -191,7 +192,10 @@ class Coordinator:
 
         def reply(found: list[tuple[bytes, bytes | None]], end: bytes | None) -> None:
             if not self._refuses_dropped(requester, prefixes[0], request.generation, epoch):
-                shown = self._live_keys(found) if request.keys_only else self._as_of_now(found)
+                if request.expired:
+                    shown = self._expired_keys(found)
+                else:
+                    shown = self._live_keys(found) if request.keys_only else self._as_of_now(found)
                 requester.reply(step, ScanReply(request.id, shown, end), is_durable=False)
 
         try:
@@ -431,6 +435,15 @@ class Coordinator:
     def _live_keys(self, rows: list[tuple[bytes, bytes | None]]) -> list[object]:
         now = self._replica.expiry_now
         return [[identity, b""] for identity, entry in rows if entry and is_visible_at(entry, now)]
+
+    def _expired_keys(self, rows: list[tuple[bytes, bytes | None]]) -> list[object]:
+        """Leave out tombstones and small entries: a delete would only restart their grace period."""
+        now = self._replica.expiry_now
+        return [
+            [identity, b""]
+            for identity, entry in rows
+            if entry and len(entry) >= ENTRY_BYTES_MIN and not is_visible_at(entry, now) and is_visible_at(entry, 0)
+        ]
 
     def _as_of_now(self, rows: list[tuple[bytes, bytes | None]]) -> list[object]:
         return [[identity, self._replica.as_of_now(entry)] for identity, entry in rows]
