@@ -15,7 +15,15 @@ READS = ("get", "scan")
 #: Kinds that are no requests of their own: another node counts them too, or they wait for an earlier write.
 OTHERS = ("forward", "wait")
 #: Requests that are refused on arrival have no kind, level or latency. They are shown under these names, by counter.
-REFUSED = {"forbidden": "requests_forbidden", "throttled": "requests_throttled", "overloaded": "requests_refused"}
+REFUSED = {
+    "forbidden": "requests_forbidden",
+    "throttled": "requests_throttled",
+    "overloaded": "requests_refused",
+    "over_budget": "client_requests_over_budget",
+    "connect": "connections_refused",
+}
+#: The kind of the requests that a bucket refuses while it is restored.
+RESTORING = "restoring"
 
 
 class Requests(NamedTuple):
@@ -70,7 +78,7 @@ def requests_between(before: NodeStatus | None, now: NodeStatus) -> list[Request
 
 def load_of(requests: Sequence[Requests]) -> Load:
     """Return the sum of requests, of one node or of several. Refused ones count only as errors."""
-    served = [one for one in requests if one.kind not in REFUSED]
+    served = [one for one in requests if one.kind not in (*REFUSED, RESTORING)]
     buckets = [sum(rates) for rates in zip(*(one.per_s for one in served), strict=True)]
     return Load(
         sum(sum(one.per_s) for one in served if one.kind in READS),

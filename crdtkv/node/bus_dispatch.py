@@ -154,6 +154,6 @@ class BusDispatch:
         kernel, requests = self._parts.kernel, [request]
         self._parts.bus.forwarded_s = kernel.step.now.monotonic_s
         if kernel.cluster.ring.topology.restores.is_active:
-            requests = without_restoring(kernel.cluster, kernel.step.effects, node, requests)
+            requests = without_restoring(kernel.cluster, kernel.step, node, requests)
         for one in requests:
             self._admission.arrived(node, one)

@@ -111,7 +111,7 @@ class Dispatch:
         peer, epoch, messages = frame
         if isinstance(peer, int):
             if self._cluster.ring.topology.restores.is_active:
-                messages = without_restoring(self._cluster, self._step.effects, peer, messages)
+                messages = without_restoring(self._cluster, self._step, peer, messages)
             self._of_client(peer, messages)
             return
         if epoch > self._cluster.epoch:

@@ -79,6 +79,7 @@ class DiskWaits:
             if type(number) is not int:
                 continue
             if isinstance(peer, int):
+                self._step.stats.count("requests_refused")
                 self._step.effects.send(peer, ErrorReply.of(number, error))
             else:
                 self._step.effects.send(peer, Refusal(number, error.code, [*error.fields]))

@@ -9,10 +9,11 @@ from typing import Any
 
 from crdtkv.errors import Unavailable
 from crdtkv.node.kernel.cluster_view import ClusterView
-from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.keys import MAX_PREFIXES
 from crdtkv.node.kernel.standing import RESTORING
+from crdtkv.node.kernel.step import Step
+from crdtkv.node.requests.router import UNKNOWN
 from crdtkv.quorum.level import RESTORE_TEXT
 from crdtkv.wire.client_messages import (
     ErrorReply,
@@ -27,7 +28,7 @@ from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 from crdtkv.wire.messages import Message
 
 
-def without_restoring(cluster: ClusterView, effects: Effects, client: Peer, messages: list[Message]) -> list[Message]:
+def without_restoring(cluster: ClusterView, step: Step, client: Peer, messages: list[Message]) -> list[Message]:
     """Return the messages of a client that may go on, and refuse the others."""
     restores = cluster.ring.topology.restores
     # With a missing data center, a client does not conclude that this one fails for other buckets too.
@@ -35,6 +36,10 @@ def without_restoring(cluster: ClusterView, effects: Effects, client: Peer, mess
 
     def is_refused(identity: object) -> bool:
         return type(identity) is bytes and restores.refuses(identity.partition(b"\0")[0].decode(errors="replace"))
+
+    def refuse(number: int) -> None:
+        step.effects.send(client, ErrorReply.of(number, refusal))
+        step.stats.request("restoring", UNKNOWN, refusal.code, 0.0)
 
     passed: list[Message] = []
     for message in messages:
@@ -47,12 +52,12 @@ def without_restoring(cluster: ClusterView, effects: Effects, client: Peer, mess
                 identities = [*run]
                 if are_refused:
                     for number in range(first, first + len(identities)):
-                        effects.send(client, ErrorReply.of(number, refusal))
+                        refuse(number)
                 else:
                     passed.append(message._replace(id=first, identities=identities))
                 first += len(identities)
         else:
-            effects.send(client, ErrorReply.of(request.id, refusal))
+            refuse(request.id)
     return passed
 
 

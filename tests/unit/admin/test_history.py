@@ -29,7 +29,16 @@ def test_rates_and_latencies_are_those_between_two_statuses():
     assert load_of(between(before, now)) == pytest.approx((100, 25, 2, 0.756, 79.167), abs=0.001)
 
 
-@pytest.mark.parametrize("counter", ["requests_forbidden", "requests_throttled", "requests_refused"])
+@pytest.mark.parametrize(
+    "counter",
+    [
+        "requests_forbidden",
+        "requests_throttled",
+        "requests_refused",
+        "client_requests_over_budget",
+        "connections_refused",
+    ],
+)
 def test_requests_refused_on_arrival_are_errors_without_a_latency(counter):
     before, now = status(10, get=100) | {"counters": {counter: 5}}, status(12, get=300) | {"counters": {counter: 45}}
     assert load_of(between(before, now)) == pytest.approx((100, 0, 20, 0.75, 0.995))

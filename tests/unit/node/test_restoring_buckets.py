@@ -10,6 +10,7 @@ import pytest
 
 from crdtkv import LOCAL_QUORUM, Unavailable
 from crdtkv.admin.findings import findings
+from crdtkv.admin.rates import load_of, requests_between
 from crdtkv.backup.completeness import unrestored
 from crdtkv.cli.cluster import backup_buckets
 from crdtkv.client.core.reading import Read
@@ -68,6 +69,15 @@ def test_reads_of_other_buckets_in_the_same_message_are_answered():
     outcomes = [world.expect(number) for number in range(10, 14)]
     world.step("eu-1", Received(CLIENT, 0, [GetRequest(10, [OTHER, KEY, KEY, OTHER], "ONE", 1000)]))
     assert [type(one.answer) for one in outcomes] == [EntriesReply, ErrorReply, ErrorReply, EntriesReply]
+
+
+def test_the_dashboard_counts_refused_requests_as_errors():
+    world = LivesWorld(buckets=CONFIGURED)
+    announce(world, BEGUN.fields)
+    world.request("eu-1", GetRequest(0, [KEY], "ONE", 1000))
+    world.request("eu-1", ScanRequest(0, 0, [KEY], b"", 9, "ONE", 1000))
+    statuses = all_parsed({"eu": {"before": {}, "after": world.cores["eu-1"].status() | {"uptime_s": 1}}})
+    assert load_of(requests_between(*statuses["eu"].values())) == (0, 0, 2, None, None)
 
 
 def test_a_client_stays_in_its_data_center_for_other_buckets():
