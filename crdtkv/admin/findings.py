@@ -27,6 +27,8 @@ DISK_PERCENT = 85
 DISKS_DIFFER_PERCENT = 25
 #: How long a node that has started may take to connect to the others.
 LINKED_S = 10.0
+#: The share of a limit on connections from which it is a finding.
+CONNECTIONS_RATIO = 0.8
 
 
 class Finding(NamedTuple):
@@ -271,6 +273,16 @@ def _disks(statuses: Statuses) -> Iterator[str]:
             )
 
 
+def _connections(statuses: Statuses) -> Iterator[str]:
+    for _, name, node in answering(statuses):
+        if (ratio := node.figures.client_links_used_ratio) >= CONNECTIONS_RATIO:
+            yield (
+                f"{name} has {node.figures.client_links:.0f} clients, and is at {ratio:.0%} of a connection limit: "
+                "share one client per process, or raise limits.connections_max, the open file limit, or a user's "
+                "limit in the access list"
+            )
+
+
 def _versions(statuses: Statuses) -> Iterator[str]:
     by_version = names_by((node.version, name) for _, name, node in answering(statuses) if node.reports("version"))
     if len(by_version) > 1:
@@ -325,6 +337,7 @@ OTHERS: dict[str, Examine] = {
     "no archive lags": lambda statuses: lagging_archives(answering(statuses)),
     "no disk is about to fill": lambda statuses: filling_disks(answering(statuses)),
     "no collection is nearly full": lambda statuses: nearly_full(answering(statuses)),
+    "nodes have room for more clients": _connections,
     "no node is away for long": _taken_over,
     "key indexes are complete": _indexing,
     "all nodes count": _learning,

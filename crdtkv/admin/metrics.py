@@ -25,6 +25,7 @@ COUNTERS = {
     "geo_messages_of_strangers": "Messages ignored because their data center was not added yet, or was removed",
     "events_left_out": "Events for operators that were not published, because there were too many in a second",
     "requests_refused": "Requests of clients refused on arrival, because they would have waited too long",
+    "connections_refused": "Clients refused at the connection limit of the node or of their user",
     "disk_read_waits": "Messages that waited while their entries were read in the background",
     "disk_write_waits": "Messages that waited because flushes or compactions had fallen behind",
     "disk_waits_refused": "Messages refused because too many waited for the disk, or for too long",

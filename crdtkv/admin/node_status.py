@@ -135,6 +135,7 @@ class Figures(_Checked):
 
     cpu_seconds: Number = 0.0
     client_links: Number = 0.0
+    client_links_used_ratio: Number = 0.0
     storage_sst_bytes: Number = 0.0
     storage_blob_bytes: Number = 0.0
     storage_memtable_bytes: Number = 0.0

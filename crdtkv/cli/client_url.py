@@ -10,7 +10,7 @@ from pathlib import Path
 
 import typer
 
-from crdtkv.client.connecting import connect
+from crdtkv.client.connecting import as_tool, connect
 from crdtkv.client.core.asking import AskEach
 from crdtkv.client.internal import executor_of
 from crdtkv.client.targets import embedded_in, resolved
@@ -58,7 +58,7 @@ async def discovered(url: str) -> ClusterConfig:
     said = resolved((url,), None).parameters
     if "user" in said:  # a configuration has no place for it
         os.environ["CRDTKV_USER"] = said["user"]
-    async with connect(url) as client:
+    async with as_tool(connect(url)) as client:
         home, replies = client.topology, await executor_of(client).host.run(AskEach(TopologyRequest, _ANSWER_S))
     if not replies:
         raise NoNodeReachable(f"no node in {home.datacenter} responds")

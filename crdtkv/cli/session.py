@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from crdtkv.cli.client_url import discovered, url_in
 from crdtkv.client.client import Client
-from crdtkv.client.connecting import Connecting, connect, embedded
+from crdtkv.client.connecting import Connecting, as_tool, connect, embedded
 from crdtkv.client.targets import embedded_in
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
@@ -59,4 +59,4 @@ def connection_to(config: Path, datacenter: str | None, level: str | None, timeo
         connecting = embedded(config, consistency=consistency, timeout=timeout)
     else:
         connecting = connect_to(load(config), datacenter, consistency=consistency, timeout=timeout)
-    return connecting
+    return as_tool(connecting)

@@ -19,7 +19,7 @@ from crdtkv.ids import is_name
 from crdtkv.quorum.level import ConsistencyLevel, level_named
 from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import Certificates
-from crdtkv.wire.messages import Hello
+from crdtkv.wire.messages import TOOL_PREFIX, Hello
 
 DEFAULT_TIMEOUT_S = 5.0
 
@@ -71,6 +71,7 @@ class Connecting:
         if tracer is not None:
             require("otel")
         self._tracer = tracer
+        self._name_prefix = "python-"
         self._client: Client | None = None
 
     def __await__(self) -> Generator[Any, None, Client]:
@@ -132,7 +133,7 @@ class Connecting:
 
     def _hello(self, cluster: str) -> Hello:
         preferred = self._datacenter if is_name(self._datacenter) else ""
-        return Hello(cluster, preferred or "", "client", f"python-{os.getpid()}-{os.urandom(4).hex()}")
+        return Hello(cluster, preferred or "", "client", f"{self._name_prefix}{os.getpid()}-{os.urandom(4).hex()}")
 
     async def _connected(self, host: ClientHost, addresses: list[tuple[str, int]], failover: Failover) -> Client:
         """Connect a host, and set up the buckets of an embedded store."""
@@ -149,6 +150,12 @@ class Connecting:
             await host.close()
             raise
         return client
+
+
+def as_tool(connecting: Connecting) -> Connecting:
+    """Mark the connection of an operator's command, for which nodes keep places beyond their limit."""
+    connecting._name_prefix = TOOL_PREFIX
+    return connecting
 
 
 async def _set_up(client: Client, bucket: str, options: Mapping[str, Any]) -> None:

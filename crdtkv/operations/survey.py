@@ -10,7 +10,7 @@ from crdtkv.admin.findings import Statuses
 from crdtkv.admin.node_status import NodeStatus, parsed
 from crdtkv.client.admin import Documents
 from crdtkv.client.client import Client
-from crdtkv.client.connecting import Connecting, connect
+from crdtkv.client.connecting import Connecting, as_tool, connect
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import InvalidRequest, NoNodeReachable
@@ -31,7 +31,7 @@ def connect_to(config: ClusterConfig, datacenter: str | None, **options: Any) ->
     """
     narrowed = only(config, datacenter)
     (name,) = narrowed.datacenters
-    return connect(narrowed, datacenter=name, failover=False, **options)
+    return as_tool(connect(narrowed, datacenter=name, failover=False, **options))
 
 
 @contextlib.asynccontextmanager

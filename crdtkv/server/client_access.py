@@ -9,6 +9,7 @@ import asyncio
 import json
 import logging
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 
@@ -71,6 +72,11 @@ class ClientAccess:
             raise Overloaded(
                 f"{principal} has reached its limit of {self._gate.connections_max} connections to this node"
             )
+
+    @property
+    def used_ratio(self) -> float:
+        """The largest share of its connections that a user has taken."""
+        return max(Counter(link.principal for link in self._links()).values(), default=0) / self._gate.connections_max
 
     def passed(self, link: Link, messages: list[Message], stats: Stats) -> list[Message]:
         """Return the requests that a client may make; answer the others."""

@@ -2,15 +2,18 @@
 
 A connection is unidentified until its handshake. At most `HALF_OPEN_MAX` are; a further one replaces the oldest. A node
 sends its handshake with its first packet, so a flood of silent connections keeps no node out for long, and nodes take
-no client's place. If there is no place for a client, it gets an error.
+no client's place. If there is no place for a client, it gets an error. The commands of operators have
+`RESERVED_PLACES` more; with TLS, the certificate of an application cannot claim those.
 """
 
 import itertools
 
 from crdtkv.errors import Overloaded
 from crdtkv.links.link import Link
+from crdtkv.security.principal import CLIENT
 
 HALF_OPEN_MAX = 128
+RESERVED_PLACES = 16
 
 
 class ClientLinks:
@@ -30,6 +33,11 @@ class ClientLinks:
     def is_empty(self) -> bool:
         """Whether there are no connections, identified or not."""
         return not self._clients and not self._half_open
+
+    @property
+    def used_ratio(self) -> float:
+        """The share of the places that is taken."""
+        return len(self._clients) / self._places
 
     def all(self) -> list[Link]:
         """Return all connections, clients first."""
@@ -55,13 +63,14 @@ class ClientLinks:
         """Note that a connection has sent its handshake."""
         self._half_open.pop(link, None)
 
-    def admit(self, link: Link) -> None:
+    def admit(self, link: Link, is_tool: bool = False) -> None:
         """Give a client its number.
 
         Raises:
             Overloaded: there is no place for another client.
         """
-        if len(self._clients) >= self._places:
+        is_operator = is_tool and (link.principal is None or link.principal.role != CLIENT)
+        if len(self._clients) >= self._places + (RESERVED_PLACES if is_operator else 0):
             raise Overloaded(
                 f"too many connections: {self._places} clients are connected to this node; share one client per "
                 "process, or raise limits.connections_max"

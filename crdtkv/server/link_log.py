@@ -17,6 +17,12 @@ class LinkLog:
     def __init__(self) -> None:
         self._junk = LineRate()
         self._unsent = LineRate()
+        self._refused = LineRate()
+
+    def refused(self, link: Link, reason: str, stats: Stats) -> None:
+        """Log that there was no place for a client."""
+        stats.count("connections_refused")
+        _warn(self._refused, f"refused a client at {link.address}: {reason}")
 
     def junk(self, reason: str, stats: Stats) -> None:
         """Log that a link was closed because of malformed data."""

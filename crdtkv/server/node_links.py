@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable
 
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import ConfigError, ProtocolError
+from crdtkv.errors import ConfigError, Overloaded, ProtocolError
 from crdtkv.hashing import token_hash
 from crdtkv.links.dialer import Dialer
 from crdtkv.links.link import Link
@@ -28,7 +28,7 @@ from crdtkv.server.open_files import places_for_clients
 from crdtkv.server.stepper import clock
 from crdtkv.server.tls_accepting import TlsAccepting
 from crdtkv.wire.codec import Frame
-from crdtkv.wire.messages import GoAway, Hello, Message
+from crdtkv.wire.messages import TOOL_PREFIX, GoAway, Hello, Message
 from crdtkv.wire.outgoing import Outgoing
 
 #: How long a stopping node waits for its clients to leave, and the message that asks them to.
@@ -85,6 +85,11 @@ class NodeLinks:
     def clients(self) -> int:
         """The number of connected clients."""
         return len(self._clients)
+
+    @property
+    def used_ratio(self) -> float:
+        """How much of the nearest limit on connections is used: that of the node, or that of a user."""
+        return max(self._clients.used_ratio, self.access.used_ratio if self.access is not None else 0.0)
 
     async def bind(self, host: str, port: int) -> None:
         """Bind the port for links; connections are not accepted yet.
@@ -182,9 +187,13 @@ class NodeLinks:
         self._clients.known(link)
         self._links_changed.set()
         if hello.role == "client":
-            self._clients.admit(link)
-            if self.access is not None:
-                self.access.check(link)
+            try:
+                self._clients.admit(link, hello.name.startswith(TOOL_PREFIX))
+                if self.access is not None:
+                    self.access.check(link)
+            except Overloaded as error:
+                self._link_log.refused(link, str(error), self.core.stats)
+                raise
             self._put(ClientNamed(link.number, token_hash(hello.name.encode()) >> 32))
             if self.is_draining:
                 link.send([LEAVING])

@@ -288,6 +288,7 @@ class NodeServer:
     def _figures(self) -> Iterable[tuple[str, str, float]]:
         yield "cpu_seconds", "CPU time the process has used", time.process_time()
         yield "client_links", "Connected clients", float(self._links.clients)
+        yield "client_links_used_ratio", "Used share of the nearest limit on connections", self._links.used_ratio
         yield "disk_headroom_bytes", "Space left for writes, blob garbage included", float(self._disk.headroom_bytes)
         taken = "When the last complete backup to a destination was taken, in seconds since 1970; 0 if there is none"
         yield "backup_last_success_timestamp_seconds", taken, self._backups.last_success_s or 0.0

@@ -14,7 +14,7 @@ from crdtkv.errors import ConfigError
 from crdtkv.server.client_links import HALF_OPEN_MAX
 from crdtkv.storage.rocks_options import OPEN_FILES_MAX, OPEN_FILES_MIN, OTHER_FILES
 
-#: NATS of all data centers, the listening ports, logs, and files of the interpreter.
+#: NATS of all data centers, the listening ports, logs, files of the interpreter, and the places of operators.
 _SPARE = 64
 #: With fewer places for clients a node is of no use.
 PLACES_MIN = 16

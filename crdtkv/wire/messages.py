@@ -119,6 +119,10 @@ LINK_VERSION = 2
 BUS_VERSION = 1
 
 
+#: How the `Hello.name` of an operator's command begins.
+TOOL_PREFIX = "tool-"
+
+
 class Hello(NamedTuple):
     """First message on a link: the identity of the sender. `role` is `node` or `client`.
 

@@ -146,3 +146,16 @@ tests:
             exp_annotations:
               summary: Archive shop cannot recover the last 10m 0s
               action: Check that `crdtkv backup follow` runs, and read its log.
+  - name: nodes near a connection limit, and far from it
+    interval: 1m
+    input_series:
+      - { series: 'crdtkv_client_links_used_ratio{instance="eu-1"}', values: "0.9x6" }
+      - { series: 'crdtkv_client_links_used_ratio{instance="eu-2"}', values: "0.5x6" }
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: CrdtkvManyConnections
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: eu-1 }
+            exp_annotations:
+              summary: eu-1 is at 90% of a connection limit
+              action: Share one client per process, or raise the limit.

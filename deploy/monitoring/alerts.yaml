@@ -61,6 +61,13 @@ groups:
         annotations:
           summary: "Nodes of {{ $labels.dc }} refuse requests because they would wait too long"
           action: Add nodes (`crdtkv autoscale` does it by the load), or look for a hot key (`crdtkv hot`).
+      - alert: CrdtkvManyConnections
+        expr: crdtkv_client_links_used_ratio >= 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of a connection limit"
+          action: Share one client per process, or raise the limit.
       - alert: CrdtkvLag
         expr: max by (dc, datacenter) (crdtkv_lag_seconds) > 300
         for: 5m

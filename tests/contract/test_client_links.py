@@ -4,7 +4,8 @@ import pytest
 
 from crdtkv.errors import Overloaded
 from crdtkv.links.link import Link
-from crdtkv.server.client_links import HALF_OPEN_MAX, ClientLinks
+from crdtkv.security.principal import Principal
+from crdtkv.server.client_links import HALF_OPEN_MAX, RESERVED_PLACES, ClientLinks
 from crdtkv.wire.messages import Hello
 
 from .link_ends import NODE, Owner
@@ -67,3 +68,16 @@ def test_nodes_and_silent_connections_take_no_place() -> None:
     assert not links.is_empty
     assert not links.lost(silent)
     assert links.is_empty
+
+
+def test_the_reserved_places_are_few_and_not_for_the_certificates_of_applications() -> None:
+    links = ClientLinks(places=1)
+    first, application, late, *tools = connections(RESERVED_PLACES + 3)
+    application.principal, tools[0].principal = Principal("shop", "client", "web"), Principal("shop", "operator", "ada")
+    links.admit(first)
+    with pytest.raises(Overloaded):
+        links.admit(application, is_tool=True)
+    for link in tools:
+        links.admit(link, is_tool=True)
+    with pytest.raises(Overloaded):
+        links.admit(late, is_tool=True)

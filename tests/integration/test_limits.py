@@ -13,10 +13,13 @@ import pytest_asyncio
 
 import crdtkv
 from crdtkv import LOCAL_ALL, ONE, Client, CrdtkvError
+from crdtkv.admin.findings import findings
+from crdtkv.admin.node_status import parsed
 from crdtkv.config.loader import load
 from crdtkv.ids import identity_of
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
+from crdtkv.operations.survey import connect_to
 from crdtkv.ring.partition_set import mask_of, to_bits
 from crdtkv.server.client_links import HALF_OPEN_MAX
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, WatchReply, WatchRequest
@@ -141,6 +144,11 @@ async def test_clients_beyond_the_places_are_told_why_and_get_in_when_one_has_le
         await stranger.is_closed()
         stranger.close()
     assert await clients_at(small, "eu-1") == PLACES
+    assert "refused a client at 127.0.0.1: too many connections" in small.nodes["eu-1"].log_file.read_text()
+    async with connect_to(small.config, "eu") as operator:
+        await eventually(lambda: clients_at(small, "eu-1"), lambda count: count == PLACES + 1)
+        told = findings({"eu": parsed(await operator.status(PATIENCE_S))})
+    assert [one.text[:4] for one in told if "connection limit" in one.text] == ["eu-1"]
     for stranger in inside:
         stranger.close()
     await eventually(lambda: clients_at(small, "eu-1"), lambda count: count == before)

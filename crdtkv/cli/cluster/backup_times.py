@@ -17,7 +17,7 @@ from crdtkv.cli.client_url import url_in
 from crdtkv.cli.output import complain
 from crdtkv.cli.session import is_embedded
 from crdtkv.client.cluster_clock import ClusterClock
-from crdtkv.client.connecting import connect
+from crdtkv.client.connecting import as_tool, connect
 from crdtkv.client.internal import clock_of
 from crdtkv.config.loader import load
 from crdtkv.crdt.entry import Entry
@@ -92,7 +92,7 @@ def following_cluster(config: Path) -> contextlib.AbstractContextManager[None]:
     """Follow the time of a cluster, if one is configured and answers at once."""
 
     async def ask() -> ClusterClock:
-        async with connect(url_in(config) or load(config), timeout=_ANSWER_S) as client:
+        async with as_tool(connect(url_in(config) or load(config), timeout=_ANSWER_S)) as client:
             return await clock_of(client)
 
     with contextlib.suppress(CrdtkvError):
