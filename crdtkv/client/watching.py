@@ -6,8 +6,10 @@ position of the watch.
 """
 
 import asyncio
+import os
 from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Literal
 
@@ -24,13 +26,16 @@ from crdtkv.errors import CrdtkvError
 class Watch(Generic[V]):
     """A watch of some keys, returned by `Bucket.watch`.
 
-    It has no timeout: it also waits while no node is reachable. Leave `async with`, or call `aclose`, to end it. A
-    canceled wait for the next change loses no change.
+    It has no timeout: it also waits while no node is reachable. Leave `async with`, or call `aclose`, to end it; it
+    also ends when it is garbage collected. A canceled wait for the next change loses no change.
     """
 
     def __init__(
         self, executor: RequestExecutor, prefixes: Sequence[bytes], codecs: Mapping[str, Codec[Any]], token: str | None
     ) -> None:
+        self._end: asyncio.Future[Any] | None = None
+        #: A forked process must not wake the event loop of its parent.
+        self._process = os.getpid()
         self._executor = executor
         self._prefixes = prefixes
         self._codecs = codecs
@@ -42,7 +47,6 @@ class Watch(Generic[V]):
             view, prefixes, parts, generation=generation, cluster_id=cluster_id, patience_s=PATIENCE_S
         )
         self._pages: asyncio.Queue[WatchPage | CrdtkvError | None] = asyncio.Queue()
-        self._end: asyncio.Future[Any] | None = None
         self._is_closed = False
         self._rows: deque[Any] = deque()
         self._page: WatchPage | None = None
@@ -110,20 +114,24 @@ class Watch(Generic[V]):
         if self._end is not None and not self._is_closed:
             self._executor.host.cancel(self._subscription)
         self._is_closed = True
-        while not self._pages.empty():
-            self._pages.get_nowait()
+        self._drop_pages()
         self._pages.put_nowait(None)
 
     def _start(self) -> None:
         """Begin the subscription, unless it has begun or the watch is closed."""
         if self._end is None and not self._is_closed:
             self._end = self._executor.host.begin(self._subscription, self._pages.put_nowait)
-            self._end.add_done_callback(self._ended)
+            # The host must not refer to this object, or it would never be collected.
+            self._end.add_done_callback(partial(_ended, self._pages))
 
-    def _ended(self, end: "asyncio.Future[Any]") -> None:
-        error = end.exception()
-        assert isinstance(error, CrdtkvError), "a watch ends with an error only"
-        self._pages.put_nowait(error)
+    def __del__(self) -> None:
+        if self._end is not None and not self._is_closed and self._process == os.getpid():
+            self._executor.host.cancel_soon(self._subscription)
+            self._drop_pages()
+
+    def _drop_pages(self) -> None:
+        while not self._pages.empty():
+            self._pages.get_nowait()
 
     def _after_row(self) -> None:
         if not self._rows and self._page is not None:
@@ -135,3 +143,9 @@ class Watch(Generic[V]):
         if entry is not None:
             self._executor.observations.observe(entry.state.newest())
         return Change(identity, entry, self._codecs)
+
+
+def _ended(pages: "asyncio.Queue[WatchPage | CrdtkvError | None]", end: "asyncio.Future[Any]") -> None:
+    error = end.exception()
+    assert isinstance(error, CrdtkvError), "a watch ends with an error only"
+    pages.put_nowait(error)

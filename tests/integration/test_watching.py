@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import weakref
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -401,3 +402,14 @@ async def told(write: Awaitable[object]) -> bool:
 
 async def _rest(watch: Watch[Any]) -> list[Any]:
     return [change async for change in watch]
+
+
+async def test_a_watch_that_nobody_refers_to_ends(cluster: LocalCluster) -> None:
+    async with eu_alone(cluster) as kv:
+        watch = kv.watch("forgotten:")
+        await initial(watch, {})
+        polls, forgotten = watch._subscription, weakref.ref(watch)
+        del watch
+        await asyncio.sleep(0)
+        assert forgotten() is None
+        assert polls.is_over
