@@ -99,6 +99,8 @@ class Features:
         self.rollbacks = version >= 6
         #: A range may ask for the keys whose expired values still take space.
         self.expired_ranges = version >= 6
+        #: Nodes report when writes do not reach them (`wire.staleness`).
+        self.staleness = version >= 6
 
 
 @lru_cache(maxsize=16)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from crdtkv.client.core.events import LinkDown, LinkUp, Returned
 from crdtkv.client.host import ClientHost
 from crdtkv.inprocess.node import Node, carried
-from crdtkv.node.kernel.events import ClientGone
+from crdtkv.node.kernel.events import ClientGone, ClientNamed
 from crdtkv.runtime import clock, native
 from crdtkv.wire.codec import Frame
 from crdtkv.wire.messages import Hello, Message
@@ -86,6 +86,7 @@ class Connection:
             self._at_node = number
             self.node.links[number] = self.deliver
             self._post(self._opened, number, Hello(cluster, self.node.datacenter, "node", self.node.name))
+            self.node.put(ClientNamed(number, number))
 
     def cut(self) -> None:
         """Break the link, if it is open."""

@@ -62,6 +62,7 @@ from crdtkv.node.read.digest_reading import DigestReads
 from crdtkv.node.read.forgotten import Forgotten
 from crdtkv.node.read.pages import Pages
 from crdtkv.node.read.replica_reads import ReplicaReads
+from crdtkv.node.read.staleness_reports import StalenessReports
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.comparisons import Comparisons
 from crdtkv.node.repair.shard_pages import ShardPages
@@ -187,6 +188,7 @@ class Parts:
     ring_requests: RingRequests
     catalog_exchange: CatalogExchange
     bucket_changes: BucketChanges
+    staleness: StalenessReports
     watching: Watching
     scheduled: tuple[Scheduled, ...]
 
@@ -311,6 +313,7 @@ def assemble(  # noqa: PLR0915
     collection = Collection(collector_parts, fence, old_copy, bus, config.collection)
     comparisons = Comparisons(cluster, comparison.bookmarks, geo_anti_entropy.bookmarks)
     compared_times = ComparedTimes(kernel, entries, comparisons, horizons)
+    staleness = StalenessReports(kernel, entries, hints, membership, bus)
     watching = Watching(kernel, replica, store, keys, random, gate, horizons, compared_times)
     followers = [summaries.follow, collection.follow, old_copy.follow, catalog_exchange.follow, watching.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
@@ -405,6 +408,7 @@ def assemble(  # noqa: PLR0915
         ring_requests=RingRequests(kernel),
         catalog_exchange=catalog_exchange,
         bucket_changes=bucket_changes,
+        staleness=staleness,
         watching=watching,
         scheduled=(
             clocks,
@@ -439,6 +443,7 @@ def assemble(  # noqa: PLR0915
             replication,
             geo_anti_entropy,
             geo,
+            staleness,
             compared_times,
             watching,
             entries.index,

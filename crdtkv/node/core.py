@@ -87,6 +87,7 @@ from crdtkv.wire.node_messages import (
     WriteReplica,
     WriteReplicas,
 )
+from crdtkv.wire.staleness import Staleness
 
 
 class NodeCore:
@@ -151,6 +152,7 @@ class NodeCore:
             ClockReply: parts.clocks.received,
             LightClientsWanted: self.admission.pace.asked,
             LightClients: self.admission.pace.told,
+            Staleness: parts.staleness.received,
         }
         self._timed = (self.admission, parts.gate, parts.continuity, *parts.scheduled)
         self._withdrawals = Withdrawals(parts.kernel.step)
@@ -224,6 +226,7 @@ class NodeCore:
                     self._dispatch.received(event)
             elif type(event) is ClientGone:
                 parts.watching.client_gone(event.client)
+                parts.staleness.client_gone(event.client)
                 self._withdrawals.clients.add(event.client)
                 parts.conditional_requests.client_gone(event.client)
                 parts.kernel.step.times.forget(event.client)
@@ -295,6 +298,7 @@ class NodeCore:
                 self.parts.kernel.step.times.synced(self.parts.kernel.step.now.monotonic_s, took_s)
             case ClientNamed(client, name):
                 self.admission.queues.of(client).name = name
+                self.parts.staleness.client_came(client)
             case Fetched():
                 self.parts.gate.fetched(event)
             case PeerUp(node):
@@ -302,6 +306,7 @@ class NodeCore:
                 self.parts.ring.linked(node)
                 self.parts.membership.peer_up(node)
                 self.parts.clocks.linked()
+                self.parts.staleness.linked(node)
             case PeerClock(node, clock_ahead_s):
                 self.parts.kernel.cluster.clocks_ahead_s[node] = clock_ahead_s
             case PeerDown(node):

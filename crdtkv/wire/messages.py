@@ -110,6 +110,7 @@ from crdtkv.wire.node_messages import (
     WriteReplica,
     WriteReplicas,
 )
+from crdtkv.wire.staleness import Staleness
 
 #: The version that this release reads. One that reads version 3 ignores unknown fields at the end of a message.
 WIRE_VERSION = 3
@@ -199,7 +200,7 @@ Message = (
     | TopologyRequest | StatusRequest | SurveyRequest | QueryRequest | QueryReply
     | RepairRequest | DatacenterRequest | RingRequest | UpgradeRequest | InspectRequest | WaitRequest | BackupRequest
     | EntriesReply | MutateReply | ScanReply | TopologyReply | StatusReply | ErrorReply | WatchRequest | WatchReply
-    | BucketRequest | CatalogNews | Generations | Ping | Pong | LightClientsWanted | LightClients
+    | BucketRequest | CatalogNews | Generations | Ping | Pong | LightClientsWanted | LightClients | Staleness
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
     | WriteReplica | WriteReplicas | ApplyEntries | ReplicaWritten | ReplicaSuperseded
     | FindOperation | OperationFound | SettleOffers | OffersSettled

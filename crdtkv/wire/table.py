@@ -114,6 +114,7 @@ from crdtkv.wire.node_messages import (
     WriteReplica,
     WriteReplicas,
 )
+from crdtkv.wire.staleness import Staleness
 
 # Routes: from a client to a node, and back; between nodes of one data center, and of different ones.
 FROM_CLIENT: Final = 1 << 0
@@ -296,6 +297,7 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(173, LightClients, LOCAL, NOTICE | ANY_EPOCH, sizes.of_fields),
         Row(145, ClockRequest, NODES, NOTICE | ANY_EPOCH),
         Row(146, ClockReply, NODES, NOTICE | ANY_EPOCH),
+        Row(180, Staleness, TO_CLIENT | LOCAL, NOTICE | ANY_EPOCH, sizes.of_fields),
         Row(117, CatalogNews, REMOTE, NOTICE),
     ],
     "Bounded counters": [

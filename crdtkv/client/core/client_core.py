@@ -43,7 +43,8 @@ class ClientCore:
         self.timers = Timers()
         self.routing = Routing(self._step, self.timers, random.randbytes(8))
         self._discovery = Discovery(self._step, self.timers, self.routing)
-        self._parts = ClientParts(self._step, self.timers, random, self.routing, RetryBudget(), self._discovery, set())
+        self._parts = ClientParts(self._step, self.timers, random, self.routing, RetryBudget(), self._discovery, {})
+        self.routing.reported = self._review_watches
         #: Calls that wait for links; those that have ended are removed when the list has doubled.
         self._waiting_for_links: list[Call] = []
         self._sweep_from = 0
@@ -94,6 +95,10 @@ class ClientCore:
             self._happened(event)
         self._end_step()
         return effects
+
+    def _review_watches(self) -> None:
+        for review_soon in self._parts.watches.values():
+            review_soon()
 
     def _end_step(self) -> None:
         """Run the timers that are due, then all actions in `at_end`, including those that these actions add."""

@@ -19,6 +19,7 @@ from crdtkv.ring.token import partition_at
 from crdtkv.ring.topology import Topology
 from crdtkv.wire.client_messages import TopologyReply
 from crdtkv.wire.compat.topology import details_in
+from crdtkv.wire.staleness import CURRENT
 
 #: How long all nodes of a data center must be silent before requests go elsewhere.
 SILENT_S = 2.0
@@ -41,6 +42,9 @@ class DatacenterView:
         self._silent_since = math.inf
         #: The nodes whose links are down.
         self.unlinked: set[str] = set()
+        #: Whether any linked node has reported `Staleness`, and the results of `partitions_of`.
+        self.has_reports = False
+        self._partitions: dict[tuple[str, int], tuple[int, int]] = {}
         self.learn(reply)
 
     def learn(self, reply: TopologyReply) -> None:
@@ -149,6 +153,33 @@ class DatacenterView:
         links = [self.links.get(name) for name in self.ring.replicas_of(partition) if name not in learners]
         return [link for link in links if link is not None and link.is_responsive]
 
+    def partitions_of(self, node: str, factor: int) -> tuple[int, int]:
+        """Return the partitions, as masks, of which a linked node is a current replica, and a stale one."""
+        found = self._partitions.get((node, factor))
+        if found is None:
+            link, current, stale = self.linked.get(node), 0, 0
+            for partition in range(self.ring.partitions):
+                replicas = self.ring.replicas_of(partition, factor)
+                if link is None or node not in replicas:
+                    continue
+                if link.staleness.reason(replicas):
+                    stale |= 1 << partition
+                else:
+                    current |= 1 << partition
+            found = self._partitions[node, factor] = current, stale
+        return found
+
+    def current_among(self, homes: list[NodeLink], partition: int, identity: bytes) -> list[NodeLink]:
+        """Return those of these links that lead to current replicas of a key."""
+        is_narrow = identity.partition(b"\0")[0] in self.narrow
+        replicas = self.ring.replicas_of(partition, self.factor_of(identity) if is_narrow else 0)
+        return [link for link in homes if link.node in replicas and not link.staleness.reason(replicas)]
+
+    def cut_off_from(self, prefix: bytes) -> list[str]:
+        """Return the other data centers that hold a bucket, and that none of the linked nodes can reach."""
+        reports = [set(map(str, link.staleness.datacenters)) for link in self.linked.values()]
+        return sorted(filter(self._placement_of(prefix).includes, reports[0].intersection(*reports))) if reports else []
+
     def lacks_home_beside(self, link: NodeLink, identity: bytes) -> bool:
         """Return whether a link leads to a home replica of a key, and that to another one is down."""
         homes = self.ring.replicas_of(partition_at(identity, self.ring.partitions))[: self.factor_here([identity])]
@@ -158,6 +189,7 @@ class DatacenterView:
         """Note which nodes are not linked, and since when all others are suspected."""
         self.unlinked = {name for name, link in self.links.items() if not link.is_open}
         links = self.linked.values()
+        self.has_reports, self._partitions = any(link.staleness != CURRENT for link in links), {}
         if not links or not all(link.is_suspected for link in links):
             self._silent_since = math.inf
         else:

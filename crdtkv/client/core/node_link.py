@@ -31,6 +31,7 @@ from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, Mu
 from crdtkv.wire.codec import MAX_INT, check_outgoing
 from crdtkv.wire.conditional_messages import ConditionalReply
 from crdtkv.wire.messages import GoAway, Hello, Message, SpreadReads, Traced, Withdraw
+from crdtkv.wire.staleness import CURRENT, Staleness
 
 #: The most reads in one message; a frame has room for that many keys of the greatest length.
 READS_A_MESSAGE = 4096
@@ -97,6 +98,7 @@ class NodeLink:
         self._has_responsive_neighbor = has_responsive_neighbor
         self._waited = waited
         self.is_slow = False
+        self.staleness = CURRENT
         self._hot_reads = hot_reads
         #: The `traceparent` of each call that belongs to a trace.
         self._traces = traces
@@ -254,6 +256,7 @@ class NodeLink:
             self.refused = refused
             self.was_opened = True
         self.is_open = self._is_up = self._is_leaving = False
+        self.staleness = CURRENT
         self._silence.is_suspected = False
         self._silence.clear()
         self._changed()
@@ -313,6 +316,10 @@ class NodeLink:
 
     def _take_answer(self, message: Message) -> None:
         """Handle any message but a batch of reads: an answer, a hint, or an `ErrorReply` without id, for the link."""
+        if type(message) is Staleness:
+            self.staleness = message
+            self._changed()
+            return
         if type(message) is SpreadReads:
             self._hot_reads.learn(message.identity, self._step.now, message.for_ms / 1000)
             return

@@ -1,5 +1,6 @@
 """`ClientParts`: the objects that all calls of one client share."""
 
+from collections.abc import Callable
 from random import Random
 from typing import NamedTuple
 
@@ -19,5 +20,5 @@ class ClientParts(NamedTuple):
     routing: Routing
     budget: RetryBudget
     discovery: Discovery
-    #: The watches that are open.
-    watches: set[object]
+    #: The watches that are open, each with its `review_soon`.
+    watches: dict[object, Callable[[], None]]

@@ -7,6 +7,9 @@ it, else to the next data center of the list. It also goes to the next one if al
 `LINEARIZABLE` stays in the first data center. When a frame has a newer epoch than the known topology of its data
 center, the topology is requested again.
 
+Replicas that report missing writes (`wire.staleness`) come after the current ones. That holds for writes too, so that
+a client reads where it has written.
+
 The first choice for each partition of the first data center is cached until a link or a ring changes, or a breaker
 opens. While one is cached, requests go to that data center.
 """
@@ -70,6 +73,8 @@ class Routing:
         self._spread_reads = 0
         #: Called with every description of a data center.
         self.heard: Callable[[TopologyReply], None] = _nothing
+        #: Called when links have changed while a node reports `Staleness`.
+        self.reported: Callable[[], None] = lambda: None
         #: The number of times that requests moved to another data center.
         self.moves = 0
         self.is_closed = False
@@ -112,10 +117,14 @@ class Routing:
             homes = view.homes(partition)
             if not is_ordered:
                 homes = self.coordinators.order(partition, homes, coordinators or self.coordinators.number)
+            if view.has_reports:
+                current = view.current_among(homes, partition, identity)
+                homes = current + [link for link in homes if link not in current]
             found = _after(view.candidates(homes), skip) or _after(view.suspected, 0)
             if found is not None:
                 self._note(view)
-                if is_first_choice and view is self.views[0] and found.is_responsive and not self.breakers:
+                varies = bool(self.breakers) or (is_ordered and view.has_reports and bool(view.narrow))
+                if is_first_choice and view is self.views[0] and found.is_responsive and not varies:
                     self._first_choices[place] = view, found
                 return view, found
         if self.is_closed:
@@ -143,7 +152,10 @@ class Routing:
 
     def spread(self, identity: bytes, first: NodeLink) -> NodeLink:
         """Return the link for a read of a hot key: the home replica with the fewest requests in flight, in turn."""
-        homes = self._view_of[first.number].homes(partition_at(identity, self._partitions))
+        view, partition = self._view_of[first.number], partition_at(identity, self._partitions)
+        homes = view.homes(partition)
+        if view.has_reports:
+            homes = view.current_among(homes, partition, identity) or homes
         if first not in homes:
             return first
         self._spread_reads += 1
@@ -321,6 +333,8 @@ class Routing:
         self.views.sort(key=lambda view: (view.rank, view.distance_s))
         for view in self.views:
             view.links_changed(self._step.now)
+        if any(view.has_reports for view in self.views):
+            self.reported()
 
     def _is_ordered(self, identity: bytes) -> bool:
         """Return whether the requests of all clients for a key go to the same node: its first home replica.

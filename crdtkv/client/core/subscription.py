@@ -12,6 +12,9 @@ returns all keys again. If its data center does not hold one of the watched buck
 A watch that stays incomplete says so. If the client reaches a node, but has never reached a replica of some partition,
 as through a tunnel, waiting is unlikely to help: the watch ends with `Unavailable`. Otherwise it warns, and waits.
 
+A group also ends if its node stays stale (`wire.staleness`) while another replica is current. If none is, or the data
+center is cut off from another one, the watch warns and stays: it still gets the changes that do arrive.
+
 The first page ties a watch to one generation of its bucket, which all polls name from then on. When that is dropped,
 the watch ends with `UnknownBucket`: no node can say any more which keys it had. The same error ends it if all data
 centers have an earlier generation, as in a cluster that was rebuilt.
@@ -59,6 +62,9 @@ RETRY_S = 0.25
 ELSEWHERE_S = 2.0
 #: How long a partition of an application's watch may have no replica before that is reported.
 PATIENCE_S = 10.0
+#: The pause between reviews while nodes report staleness. A watch acts on what two in a row find, because a move
+#: returns all keys again. It does not leave a stale node for one that it has lost within `PATIENCE_S`.
+REVIEW_S = 1.0
 #: The shortest pause between requests for the topology while a partition has no replica.
 REFRESH_S = 1.0
 #: How long a watch with a token waits for links to the nodes of the token.
@@ -259,6 +265,9 @@ class Subscription(Call):
         self._patience_s = patience_s
         self._warn_at = math.inf
         self._probe = ReplicaProbe()
+        self._next_review: Timer | None = None
+        #: The partitions that the last review would have moved, and how many reviews in a row have found a problem.
+        self._movable = self._bad_reviews = 0
 
     @property
     def groups(self) -> list[Group]:
@@ -313,7 +322,7 @@ class Subscription(Call):
     def begin(self, parts: ClientParts) -> None:
         """Begin to poll; first wait, up to `LINKS_S`, for links to the nodes of a token: others resend all keys."""
         self.parts = parts
-        parts.watches.add(self)
+        parts.watches[self] = self.review_soon
         if self._has_all_links():
             self._begin_parts()
         else:
@@ -341,6 +350,12 @@ class Subscription(Call):
         self._avoided[group.node] = self.parts.step.now + AVOID_S
         self._place_at_end()
 
+    def review_soon(self) -> None:
+        """Plan a search for stale replicas, if a node reports anything."""
+        if self._next_review is None and self.view.has_reports:
+            pause_s = max(REVIEW_S, len(self.parts.watches) / SEARCHES_PER_S)
+            self._next_review = self.parts.timers.at(self.parts.step.now + pause_s, self._review)
+
     def cancel(self) -> None:
         """End the call and all polls; `delivered_parts` stays valid."""
         super().cancel()
@@ -352,10 +367,37 @@ class Subscription(Call):
         self._stop()
 
     def _stop(self) -> None:
-        self.parts.watches.discard(self)
+        self.parts.watches.pop(self, None)
+        self.parts.timers.cancel(self._next_review)
         self.parts.timers.cancel(self._retry)
         for group in self._groups:
             group.stop()
+
+    def _review(self) -> None:
+        """Move the groups at stale replicas to current ones; warn once if that is not possible."""
+        view, now, factor = self.view, self.parts.step.now, self._factor_in(self.view)
+        current = 0
+        for name, link in view.linked.items():
+            if link.is_responsive and self._avoided.get(name, -math.inf) + PATIENCE_S <= now:
+                current |= 0 if name in view.ring.learners else view.partitions_of(name, factor)[0]
+        problems = [f"data center {view.name} cannot reach {name}" for name in view.cut_off_from(self.prefixes[0])]
+        movable_before, self._movable = self._movable, 0
+        for group in self.groups:
+            stale = group.mask & view.partitions_of(group.node, factor)[1]
+            self._movable |= stale & current
+            if stale & current & movable_before:
+                self._end_group(group)
+                self._place_at_end()
+            elif left := stale & ~current:
+                reason = view.linked[group.node].staleness.reason(view.ring.replicas_of(left.bit_length() - 1, factor))
+                problems.append(f"it finds no current replica, and {group.node} {reason}")
+        self._bad_reviews = self._bad_reviews + 1 if problems else 0
+        if self._bad_reviews == 2:
+            problem = f"a watch of bucket {self._bucket!r} may get changes late: {problems[-1]}"
+            self.parts.step.effects.changes += (WatchStalled(problem),)
+        self._next_review = None
+        if problems or self._movable:
+            self.review_soon()
 
     def _has_all_links(self) -> bool:
         links = [self.view.links.get(part.node) for part in self._to_begin]
@@ -391,6 +433,7 @@ class Subscription(Call):
                     self._end_group(group)
                     mask |= group.mask  # noqa: PLW2901
             self._begin_group(node, mask, self._scan_of(mask))
+        self.review_soon()
         now = self.parts.step.now
         if not self._unplaced:
             self._stuck_since = None
@@ -515,8 +558,11 @@ class Subscription(Call):
         chosen: dict[str, list[int]] = {}
         factor = self._factor_in(self.view)
         if factor:
+            stale = {name: self.view.partitions_of(name, factor)[1] for name in linked if self.view.has_reports}
             for partition in each_in(self._unplaced):
                 replicas = [name for name in ring.replicas_of(partition, factor) if name in linked]
+                if stale:
+                    replicas = [one for one in replicas if linked[one] and not stale[one] >> partition & 1] or replicas
                 if replicas:
                     # `max` returns the first of equals: the first replica that is not suspected, else the first one.
                     chosen.setdefault(max(replicas, key=linked.__getitem__), []).append(partition)

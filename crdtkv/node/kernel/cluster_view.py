@@ -24,6 +24,7 @@ from crdtkv.ring.shards import EVERYWHERE, Layout, Placement, Shards, is_undecla
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import FILLING, PeerDatacenter, PeerNode, Topology
 from crdtkv.wire.compat.attempts import ring_label
+from crdtkv.wire.staleness import CURRENT, Staleness
 
 
 class Replicas(NamedTuple):
@@ -431,6 +432,9 @@ class ClusterView(ShardMap):
         #: By shard.
         self._serves: dict[int, bool] = {}
         self._answers_alone: dict[int, bool] = {}
+        #: By node, this one included; and when the report of this one last changed, monotonic.
+        self._staleness: dict[str, Staleness] = {}
+        self.staleness_changed_s = 0.0
         #: The nodes with so many requests that background work would slow them down.
         self.busy: frozenset[str] = frozenset()
         #: The nodes that must not fill this one, because their disks may be old copies (`tombstone_gc.old_copy`).
@@ -457,7 +461,6 @@ class ClusterView(ShardMap):
             self.note(Condition.QUARANTINED, is_quarantined)
             self._forget()
             self._serves = {}
-            self._answers_alone = {}
 
     @property
     def uncounted(self) -> frozenset[str]:
@@ -487,8 +490,32 @@ class ClusterView(ShardMap):
         if answers is None:
             found = self.replica_set(shard)
             is_in_both = self.node in found.before and self.node in found.after
-            answers = self._answers_alone[shard] = self.serves(shard) and is_in_both and self.takes_requests(shard)
+            may_answer = self.serves(shard) and is_in_both and self.takes_requests(shard)
+            answers = self._answers_alone[shard] = may_answer and not self.current_instead(shard)
         return answers
+
+    def note_staleness(self, reports: dict[str, Staleness], now_s: float) -> None:
+        """Replace the reports of all nodes (`read.staleness_reports`)."""
+        if reports != self._staleness:
+            if reports[self.node] != self._staleness.get(self.node):
+                self.staleness_changed_s = now_s
+            self._staleness, self._answers_alone = reports, {}
+
+    def stale_among(self, replicas: Sequence[str]) -> set[str]:
+        """Return those replicas of a shard that have reported that they miss its writes."""
+        return {name for name in replicas if self._staleness.get(name, CURRENT).reason(replicas)}
+
+    def current_instead(self, shard: int) -> list[str]:
+        """Return the live replicas of a shard that are current, if this node is a stale one."""
+        stale = self.stale_among(self.replica_set(shard).counted)
+        if self.node not in stale or self.postponed is not None:  # the others would refuse its epoch
+            return []
+        return [name for name in self.counted(shard, is_sloppy=False) if name not in stale]
+
+    @property
+    def may_be_stale(self) -> bool:
+        """Whether this node has anything to report."""
+        return self._staleness.get(self.node, CURRENT) != CURRENT
 
     def is_first_alive(self, shard: int) -> bool:
         """Return whether this node is the first home replica of a shard that is alive."""
@@ -576,6 +603,7 @@ class ClusterView(ShardMap):
         """Drop what depends on the live nodes."""
         self._responsibles = {}
         self._counted = {}
+        self._answers_alone = {}
         self.write_quorums = {}
         self._distinct_quorums = {}
 
@@ -583,4 +611,3 @@ class ClusterView(ShardMap):
         super()._forget_replicas()
         self._forget()
         self._serves = {}
-        self._answers_alone = {}

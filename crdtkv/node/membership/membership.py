@@ -82,6 +82,16 @@ class Membership(Scheduled):
             ),
         )
 
+    @property
+    def suspected(self) -> list[str]:
+        """The nodes whose heartbeats have stopped."""
+        return self._gossip.suspected()
+
+    @property
+    def suspect_after_s(self) -> float:
+        """How long it takes to notice that."""
+        return self._gossip.suspect_after_s
+
     def next_timer(self) -> float:
         """Return when the next round is due."""
         return self._gossip.next_tick

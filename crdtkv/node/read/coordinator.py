@@ -253,6 +253,8 @@ class Coordinator:
         read = ClientRead(requester, key, level.is_sloppy, required, deadline_s, self._cluster.epoch, generation, query)
         if level.spans_datacenters:
             self._get_everywhere(read, level)
+        elif required == 1 and (current := self._cluster.current_instead(key.shard)):
+            self.read_in_full(read, preferred=current)
         elif not self._digest_reads.add(read, self):
             self.read_in_full(read)
 
@@ -346,7 +348,7 @@ class Coordinator:
         if run:
             self._show_run(whole[-len(run)], run)
 
-    def read_in_full(self, read: ClientRead, answered: Sequence[str] = ()) -> None:
+    def read_in_full(self, read: ClientRead, answered: Sequence[str] = (), preferred: Sequence[str] = ()) -> None:
         """Read a key of which the replicas may hold different entries; those that have `answered` are asked first."""
         step, requester, key = self._step, read.requester, read.key
         if read.deadline_s <= step.now.monotonic_s:
@@ -373,7 +375,7 @@ class Coordinator:
             read.deadline_s,
             then=then,
             failed=partial(self._failed, requester, read.epoch, read.deadline_s),
-            first=answered,
+            first=answered or preferred,
             waits=requester.waits,
             then_large=None if query is None else then_large,
         )

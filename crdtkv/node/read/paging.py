@@ -110,6 +110,9 @@ class PageCall(Call):
         #: The nodes that have refused, until they are asked again.
         self._again: list[str] = []
         self._lacks_index = False
+        #: By replicas: the stale ones, if one answer is enough.
+        alone = self._homes if self._required == 1 and self._cluster.postponed is None else []
+        self._stale = {homes.counted: self._cluster.stale_among(homes.counted) for homes in alone}
         if not self._is_possible():
             self._failed(Unavailable(self._required, self._fewest_among(self._usable)))
             return
@@ -129,7 +132,8 @@ class PageCall(Call):
         self._usable = [name for name in self._usable if name != replica]
         self._pages.pop(replica, None)
         if self._is_possible():
-            self._ask()
+            if not self._try_to_conclude():  # the answer of a stale replica may count now
+                self._ask()
         elif self._lacks_index:
             self.end()
             self._then([], UNINDEXED)
@@ -178,6 +182,11 @@ class PageCall(Call):
         among = [name for name in homes.counted if name in nodes]
         return tally_of(among, self._required, homes.joint(self._required)).outcome is not Outcome.IMPOSSIBLE
 
+    def _passed_over(self, homes: Replicas) -> set[str]:
+        """Return the replicas that must not answer a page alone, because a current one can."""
+        stale = self._stale.get(homes.counted)
+        return stale if stale and self._is_quorum(homes, set(self._usable) - stale) else set()
+
     def _is_possible(self) -> bool:
         return all(self._is_quorum(homes, self._usable) for homes in self._homes)
 
@@ -192,8 +201,10 @@ class PageCall(Call):
         me, hoped = self._cluster.node, {name for name in self._pages if name not in self._again}
         was_asked = me in self._pages
         for homes in self._homes:
+            stale = self._passed_over(homes)
             for name in self._usable:
-                if name in homes.counted and name not in self._pages and not self._is_quorum(homes, hoped):
+                is_spare = name in homes.counted and name not in stale and name not in self._pages
+                if is_spare and not self._is_quorum(homes, hoped - stale):
                     self._pages[name] = None
                     hoped.add(name)
                     if name != me:
@@ -219,10 +230,16 @@ class PageCall(Call):
             self.lost(replica)
             return
         self._pages[replica] = page
+        self._try_to_conclude()
+
+    def _try_to_conclude(self) -> bool:
+        """End the call if the answers suffice; return whether they do."""
         answers = self._answers()
-        if all(self._is_quorum(homes, answers) for homes in self._homes):
-            self.end()
-            self._conclude(answers)
+        if not all(self._is_quorum(homes, set(answers) - self._passed_over(homes)) for homes in self._homes):
+            return False
+        self.end()
+        self._conclude(answers)
+        return True
 
     def _conclude(self, answers: dict[str, Page]) -> None:
         rows, end = self.merged([*answers.values()])

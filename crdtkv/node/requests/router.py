@@ -146,7 +146,7 @@ class RequestRouter:
     ) -> bool:
         """Forward a request that other nodes answer for; return False if this node does.
 
-        A read goes to the home replica with the lowest cost, a write to the first one, so that concurrent writes of a
+        A read goes to the cheapest current home replica, a write to the first one, so that concurrent writes of a
         key meet at one coordinator. At a sloppy level a node that is no home replica answers itself if no home replica
         is alive and it is the first fallback replica, or if the request was forwarded to it as such.
 
@@ -161,7 +161,8 @@ class RequestRouter:
         counted = cluster.replica_set(shard).counted
         nodes = [name for name in counted if name in cluster.alive and name not in learners]
         if not is_forwarded and not isinstance(request, MutateRequest):
-            nodes = self._selector.ordered(nodes, 1)
+            stale = cluster.stale_among(counted)
+            nodes = sorted(self._selector.ordered(nodes, 1), key=lambda name: name in stale)
         if level.is_sloppy and not isinstance(request, ScanRequest) and (is_forwarded or not nodes):
             nodes = [name for name in cluster.fallbacks(shard) if cluster.is_alive(name)]
             if cluster.node in nodes and (is_forwarded or nodes[0] == cluster.node):

@@ -8,7 +8,7 @@ change up to which everything was sent, and keys that the log has dropped are re
 
 A node answers for the partitions of which it is a home replica that counts, like a read at `ONE`: it sends the entries
 it holds, once they are durable here. When it does not count any more, it refuses polls, and the client uses another
-replica. So it does when a bucket has moved away.
+replica. So it does when a bucket has moved away, or when it stays stale while another replica is current.
 
 The log reports a key whose tombstone was collected, but the store cannot. So each page of a repeated scan is refused if
 the horizon of its bucket has passed the time of the cursor (`wire.watch_cursor`). The first scan leaves out dead keys.
@@ -43,7 +43,7 @@ from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from crdtkv.node.watch.log_times import LogTimes
 from crdtkv.node.watch.waiting_polls import Poll, WaitingPolls
 from crdtkv.ring.catalog import watched_bucket_dropped
-from crdtkv.ring.partition_set import first_in, from_bits, mask_of
+from crdtkv.ring.partition_set import each_in, first_in, from_bits, mask_of
 from crdtkv.ring.token import identity_in, partition_in
 from crdtkv.storage.rows import data_row
 from crdtkv.storage.store import SCAN_BYTES, Store
@@ -61,6 +61,8 @@ MAX_CHANGES = 10_000
 POLLS_A_STEP = 64
 #: With more polls than this, one that is more changes behind than this searches the log by its prefixes.
 SEARCH_FROM = 32
+#: A stale node refuses polls after this long. Only clients that do not read `Staleness` have stayed until then.
+STALE_S = 5.0
 
 
 class Watching(Scheduled):
@@ -260,6 +262,8 @@ class Watching(Scheduled):
         mask = from_bits(request.partitions, self._cluster.ring.partitions)
         if mask & ~self._served(placements) or is_outdated:
             raise self._cluster.standing.refusal(1)
+        if self._gives_way(placements, mask):
+            raise Unavailable.because("the node is missing writes: watch another replica")
         limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
         wait_s = min(request.wait_ms, MAX_WAIT_MS) / 1000
         deadline_s = self._step.now.monotonic_s + wait_s
@@ -445,6 +449,16 @@ class Watching(Scheduled):
                 self._homes[first] = mask_of(one for one in partitions if cluster.serves(first + one))
             served &= self._homes[first] if cluster.takes_requests(first) else 0
         return served
+
+    def _gives_way(self, placements: Sequence[int], mask: int) -> bool:
+        """Return whether this node has been stale for a while, and one of these partitions has a current replica."""
+        cluster = self._cluster
+        if not cluster.may_be_stale or self._step.now.monotonic_s < cluster.staleness_changed_s + STALE_S:
+            return False
+        for shard in [first + partition for first in placements for partition in each_in(mask)]:
+            if not cluster.answers_alone(shard) and cluster.current_instead(shard):  # the first is cached
+                return True
+        return False
 
     def _refuse_what_is_not_served(self) -> None:
         cluster = self._cluster

@@ -3,6 +3,7 @@
 import pytest
 
 from crdtkv.ring.token import storage_key_of
+from crdtkv.wire.staleness import Staleness
 from tests.unit.node.handoff.test_hints import entry
 from tests.unit.node.several_nodes import KEY, Cluster, config
 
@@ -26,7 +27,7 @@ def test_each_home_replica_gets_it_also_if_there_is_no_room_for_more_hints(is_ho
     cluster.run(10)
     assert len(hints) == 0
     assert cluster.holders() == sorted(cluster.homes)
-    assert len(cluster.sent) < 100
+    assert sum(not isinstance(message, Staleness) for *_, message in cluster.sent) < 100
     assert any(len(cluster.cores[home].parts.outbox) for home in cluster.homes) == is_unsent
 
 
