@@ -38,7 +38,7 @@ from .planted_in_scans import BUGS_OF_SCANS, CLASSES_OF_SCANS
 from .planted_in_shared_writes import BUGS_OF_SHARED_WRITES, CLASSES_OF_SHARED_WRITES
 from .planted_in_trees import BUGS_OF_TREES
 from .planted_in_types import BUGS_OF_TYPES, CLASSES_OF_TYPES
-from .planted_in_watches import BUGS_OF_WATCHES
+from .planted_in_watches import BUGS_OF_WATCHES, CLASSES_OF_WATCHES
 from .planting import Bug
 
 BUGS: dict[Bug, int] = {
@@ -98,6 +98,7 @@ CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_SCANS,
     **CLASSES_OF_SHARED_WRITES,
     **CLASSES_OF_TYPES,
+    **CLASSES_OF_WATCHES,
     fenced_offer_accepted: "stalls",
     offer_kept_by_its_coordinator: "stalls",
 }

@@ -5,12 +5,14 @@ from typing import Any
 
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.read.pages import read_page
+from crdtkv.node.read.staleness_reports import StalenessReports
 from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch import watching
 from crdtkv.node.watch.watching import Watching
 from crdtkv.ring.partition_set import mask_of
 from crdtkv.wire.client_messages import WatchReply
+from crdtkv.wire.staleness import Staleness
 from crdtkv.wire.watch_cursor import Cursor
 
 from .planting import Bug, replaced
@@ -124,6 +126,18 @@ def changes_skipped_at_the_end_of_a_page() -> Any:
     return replaced(Watching, "_answer", wrong)
 
 
+@needs("disk_full")
+def refused_writes_not_reported() -> Any:
+    """A node that refuses writes passes for current."""
+    return replaced(StalenessReports, "_problem", lambda self: "")
+
+
+@needs("cut")
+def isolation_not_noticed() -> Any:
+    """A node that reaches no other replica passes for current."""
+    return replaced(Staleness, "reason", lambda self, replicas: self.problem)
+
+
 #: Bug: within how many seeds it must be found.
 BUGS_OF_WATCHES: dict[Bug, int] = {
     log_forgets_without_a_floor: 150,
@@ -135,4 +149,7 @@ BUGS_OF_WATCHES: dict[Bug, int] = {
     waiting_poll_forgotten: 150,
     watch_that_skips_at_the_end_of_a_page: 150,
     changes_skipped_at_the_end_of_a_page: 150,
+    refused_writes_not_reported: 50,
+    isolation_not_noticed: 50,
 }
+CLASSES_OF_WATCHES: dict[Bug, str] = {refused_writes_not_reported: "minority", isolation_not_noticed: "minority"}

@@ -157,6 +157,7 @@ class ClientHost:
             self.node_started(node)
             return
         self._linked.add(name)
+        node.client_came(self.name)
         number = self._number_of[name]
         self.step(LinkUp(number, Hello("sim", node.place.datacenter, "node", name)))
 

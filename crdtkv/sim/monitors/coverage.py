@@ -30,6 +30,7 @@ REQUIRED: Mapping[str, str] = {
     "expired_values_dropped": "a node replaced an expired entry by a tombstone",
     "entries_pruned": "a node removed the traces of removed members or fields",
     "entries_voided": "a node removed its expired increments or lww values from a board or map",
+    "watched_during_fault": "a watcher had a write before the lasting fault of a minority healed",
     "hints_kept": "a hint was stored for a replica that was down",
     "hints_delivered": "a hint was delivered, and dropped when its target had it durably",
     "hints_dropped": "a hint did not fit, and its target was marked as needing repair",

@@ -93,6 +93,8 @@ def _mixed(about: str, weight: int, odds: switches.Odds, shaped: _Shaping = lamb
 
 #: The class of a plan without a class.
 AT_LARGE = FaultClass("a little of everything", weight=3, kinds=frozenset())
+#: The class whose watches are also checked before its faults heal.
+MINORITY = "minority"
 CLASSES: dict[str, FaultClass] = {
     "crashes": FaultClass(
         "processes and disks that fail, and lose no synced data",
@@ -286,6 +288,16 @@ CLASSES: dict[str, FaultClass] = {
         more=storylines.stranded_hints,
         sloppy=0.7,
         collects=True,
+    ),
+    MINORITY: FaultClass(
+        "one node that misses writes for good, while watches must go on",
+        weight=1,
+        kinds=frozenset(),
+        shaped=settings.small_ring,
+        weathered=settings.brisk,
+        more=storylines.lasting_fault,
+        is_watched=True,
+        workload=narrow_workloads.keys_written_once,
     ),
     "departures": _mixed("mixed: a node that leaves, is lost or replaced", 1, switches.DEPARTURES, settings.four_nodes),
 }

@@ -111,6 +111,11 @@ def four_nodes(random: Random, shape: Shape) -> Shape:
     return replace(three_nodes(random, shape), nodes=4, partitions=8)
 
 
+def small_ring(random: Random, shape: Shape) -> Shape:
+    """Use three to five nodes, which gossip at the default interval."""
+    return replace(four_nodes(random, shape), nodes=random.choice((3, 3, 4, 5)), gossip_interval_s=0.5)
+
+
 def two_datacenters(random: Random, shape: Shape) -> Shape:
     """Use two small data centers, with room for the requests of several clients."""
     shape = replace(shape, datacenters=2, nodes=random.choice((1, 2, 3)), partitions=8)

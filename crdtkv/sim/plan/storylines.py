@@ -7,6 +7,7 @@ from crdtkv.sim.plan.incidents import (
     AGAIN,
     DATACENTER_ADDED,
     DATACENTER_ROLLED_BACK,
+    DISK_LOW,
     HOT_KEYS,
     ONE_EMPTY,
     REWEIGHED,
@@ -185,3 +186,14 @@ def weights_among_slow_links(
 def islands(random: Random, _: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
     """Cut two data centers off from each other, from early in the run to its end."""
     yield Incident(round(random.uniform(0.1, 0.3) * seconds, 4), "bus_cut", datacenters[0], datacenters[1], seconds)
+
+
+def lasting_fault(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
+    """Keep writes from one node until everything heals. With most of these faults, it still answers clients."""
+    node, *peers = random.sample([f"{datacenters[0]}-{number + 1}" for number in range(shape.nodes)], shape.nodes)
+    at_s, for_s = round(random.uniform(0.2, 0.7) * seconds, 4), 3600.0
+    kind = random.choice(("disk_full", DISK_LOW, "cut", "cut", "one_way", "pause", "kill"))
+    if kind in ("cut", "one_way"):
+        yield from (Incident(at_s, kind, peer, node, for_s) for peer in peers[: random.choice((1, None, None))])
+    else:
+        yield Incident(at_s, kind, node, "", for_s)

@@ -21,11 +21,12 @@ from crdtkv.ring.topology import Topology
 from crdtkv.sim.actors.chaos import Chaos
 from crdtkv.sim.actors.client_host import LINKED_WITHIN_S
 from crdtkv.sim.cluster import SimCluster
+from crdtkv.sim.plan.fault_classes import MINORITY
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import pairs_of
 from crdtkv.sim.plan.workload import NO_KEY, Call
 from crdtkv.sim.world.host import SimNode
-from crdtkv.sim.world.stored import InvariantViolated
+from crdtkv.sim.world.stored import InvariantViolated, violated
 from crdtkv.storage import rows
 
 #: The virtual time within which a healed cluster must be quiet, and the interval of the checks for that.
@@ -36,6 +37,8 @@ CHECK_EVERY_S = 1.0
 #: The same for watchers, which must receive all changes after that.
 SETTLED_WITHIN_S = 30.0
 CHECK_WATCHERS_EVERY_S = 0.5
+#: The time within which a watcher has every write of a quorum, although the fault of a minority lasts.
+PROGRESS_WITHIN_S = 20.0
 FIRST_START_WITHIN_S = 20.0
 READ_WITHIN_S = 6.0
 READ_STEP_S = 0.1
@@ -98,8 +101,22 @@ class Run:
         for watcher in self.cluster.watchers:
             watcher.start(plan.seconds / 2)
         self._scheduler.run_until(began_s + plan.seconds)
+        if plan.fault_class == MINORITY:
+            self._check_progress()
         self._world.note("everything heals")
         chaos.heal()
+
+    def _check_progress(self) -> None:
+        """Let the faults last, and check that watchers receive the writes so far."""
+        written = [one for one in self.history if (one.kind, one.outcome) == ("put", "ok") and one.writes > 1]
+        for watcher in self.cluster.watchers:
+            watcher.settle()
+        self._scheduler.run_until(self._scheduler.now + PROGRESS_WITHIN_S)
+        for watcher in self.cluster.watchers:
+            for put in written:  # each key is written once
+                if identity_of(watcher.bucket, put.type, put.key) not in watcher.received:
+                    violated("watch", f"while the fault of a minority lasts, {watcher.name} does not hear of {put}")
+            self._world.count("watched_during_fault", len(written))
 
     def _check(self) -> None:
         """Check the history of the whole run."""

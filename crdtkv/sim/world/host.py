@@ -14,7 +14,18 @@ from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import AckStream, Effects, EndedRequest, OperatorEvent, Proposal, Publish, SendBus
-from crdtkv.node.kernel.events import ClientGone, Durable, Event, Fetched, Now, Peer, PeerDown, PeerUp, Received
+from crdtkv.node.kernel.events import (
+    ClientGone,
+    ClientNamed,
+    Durable,
+    Event,
+    Fetched,
+    Now,
+    Peer,
+    PeerDown,
+    PeerUp,
+    Received,
+)
 from crdtkv.node.kernel.world import GroupCommit, carry_out, release
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.disk import SimDisk
@@ -222,6 +233,10 @@ class SimNode:
     def peer_down(self, node: str) -> None:
         """Report that the link to a node has broken."""
         self.put(PeerDown(node))
+
+    def client_came(self, name: str) -> None:
+        """Report that a client has a new link."""
+        self.put(ClientNamed(self._numbers[name], self._numbers[name]))
 
     def client_gone(self, name: str) -> None:
         """Report that the link of a client has ended."""
