@@ -101,6 +101,9 @@ class Features:
         self.expired_ranges = version >= 6
         #: Nodes report when writes do not reach them (`wire.staleness`).
         self.staleness = version >= 6
+        #: Nodes answer the query `excerpt`, heed the `Terms` of a guard, lift the times to live of members
+        #: (`crdt.lifting`), and increment several scores in one operation.
+        self.excerpts = self.guard_terms = self.lifting = self.several_increments = version >= 6
 
 
 @lru_cache(maxsize=16)

@@ -169,26 +169,21 @@ class Board(Parts[bytes, Score]):
         return self._joined(mine, other, theirs, join)
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
-        """Return the dot of the actor's earlier increments of the member, which the new increment carries on."""
-        member = arguments[0] if arguments else None
-        if operation != "increment" or type(member) is not bytes:
-            return ()
-        return shown_dots(self.scores.get(member, _NO_SCORE).slots, actor)
+        """Return the dots of the actor's earlier increments of the members, which the new increments carry on."""
+        members = elements_of(arguments[::2], operation) if operation == "increment" else []
+        return [dot for member in members for dot in shown_dots(self.scores.get(member, _NO_SCORE).slots, actor)]
 
     def apply(
         self, context: CausalContext, operation: str, arguments: list[object], event: Event, seen: CausalContext | None
     ) -> Delta:
-        """Carry out `set member score…`, `increment member amount`, `remove member…`, `remove section` or `delete`."""
+        """Carry out `set member score…`, `increment member amount…`, `remove member…`, `remove section`, `delete`."""
         if seen is not None:
             raise InvalidRequest("a board's operations take no context")
         match operation, arguments:
             case "set", [bytes(), _, *_] if len(arguments) % 2 == 0:
                 return self._set(arguments, event)
-            case "increment", [bytes() as member, amount]:
-                before = self.scores.get(member, _NO_SCORE)
-                slots = incremented(before.slots, event.dot, checked_number(amount))
-                held = [*slot_dots(before.slots), *slot_dots(slots)]
-                return Delta(Board({member: Score({}, slots)}), superseding(held, None, [event.dot]))
+            case "increment", [bytes(), _, *_] if len(arguments) % 2 == 0:
+                return self._incremented(arguments, event.dot)
             case "remove", [bytes(), *_]:
                 return self._replaced({one: {} for one in elements_of(arguments, operation)}, [event.dot])
             case "remove", [list() as section]:
@@ -231,6 +226,18 @@ class Board(Parts[bytes, Score]):
         scores = dict(zip(arguments[::2], map(checked_number, arguments[1::2]), strict=True))
         sets = {member: {dot: SetScore(event.timestamp, scores[member])} for member, dot in dots.items()}
         return self._replaced(sets, [*dots.values()])
+
+    def _incremented(self, arguments: list[Any], dot: Dot) -> Delta:
+        """Add to scores, one after the other."""
+        slots = {one: self.scores.get(one, _NO_SCORE).slots for one in elements_of(arguments[::2], "increment")}
+        dots = [held for one in slots.values() for held in slot_dots(one)]
+        for at in range(0, len(arguments), 2):
+            member = arguments[at]
+            slots[member] = incremented(slots[member], dot, checked_number(arguments[at + 1]))
+            last = slots[member][dot.actor].counter
+            dots += [dot, Dot(dot.actor, last)]
+            dot = Dot(dot.actor, last + 1)
+        return Delta(Board({member: Score({}, one) for member, one in slots.items()}), CausalContext(cloud=dots))
 
     def _members_in(self, section: list[Any]) -> list[bytes]:
         """Return the members of `[low, high, start, stop]`: a slice of those with such scores, the lowest first."""

@@ -11,7 +11,7 @@ the expiries of what it writes (`expiries`) and its effect on the cutoff of the 
 """
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Any, Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
@@ -21,6 +21,7 @@ from crdtkv.crdt.causal import CausalState, Event
 from crdtkv.crdt.cutoffs import (
     COVER,
     FOREVER,
+    LIFT,
     NO_CUTOFFS,
     SET_EXPIRY,
     Cutoff,
@@ -35,6 +36,7 @@ from crdtkv.crdt.cutoffs import (
     set_ones,
 )
 from crdtkv.crdt.expiries import NEVER, Expiries, end_of, expired_by, expiries_of, joined_expiries, with_cutoff
+from crdtkv.crdt.lifting import Lifting
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.errors import InvalidRequest
@@ -141,6 +143,8 @@ class Operation:
 
 def delta_of(stored: Timed, operation: Operation) -> Timed:
     """Return the delta of an operation. Raises the errors of `Entry.delta`."""
+    if operation.name == SET_EXPIRY and operation.arguments == [LIFT] and isinstance(stored.state, Parts):
+        return _lifting(stored, operation)
     if operation.name in (SET_EXPIRY, COVER):
         return _renewal(stored, operation)
     if operation.name in (PRUNE, VOID):
@@ -209,6 +213,21 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
     # Members and fields keep their own times to live. That of a single value is the expiry of its key, and is replaced.
     kept = {held: at for held, at in stored.expiries.items() if is_collection or at <= now}
     return Timed(stored.state, context, kept, cutoffs)
+
+
+def _lifting(stored: Timed, operation: Operation) -> Timed:
+    """Carry out `set_expiry lift` on a collection."""
+    first, expiring = operation.event.dot, frozenset(stored.expiries)
+    visible: Any = stored.visible(operation.now)
+    before, lifting = visible.only(sorted(visible.containing(expiring))), Lifting(expiring, first)
+    state = lifting.lifted(before)
+    event = operation.event.under(lifting.next.counter)
+    plain = Operation(SET_EXPIRY, [], event, operation.seen, operation.expires_at, operation.now)
+    if lifting.next == first:
+        return _renewal(stored, plain)
+    new = [Dot(first.actor, counter) for counter in range(first.counter, lifting.next.counter)]
+    delta = Timed(state, CausalContext(cloud=[*before.dots(), *new]), expiries_of(state, stored.expiries), NO_CUTOFFS)
+    return delta.merge(_renewal(stored.merge(delta), plain))
 
 
 def _pruned(stored: Timed, operation: Operation) -> Timed:

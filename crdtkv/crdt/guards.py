@@ -13,6 +13,8 @@ A guard takes the place of the context of a request: `[probe, query, digest]`. T
 | raises   | whether a sketch, in place of the query, changes an `hll`   |
 | answer   | the result of the query (`queries`)                         |
 | presence | which items of the query's result are not None              |
+| parts    | the result of an `excerpt`, without the expiry of the key   |
+| terms    | what the guard in the `Terms`, in place of the query, does  |
 
 Clients send all guarded writes of a key to its first home replica, which makes them one at a time. So while that node
 answers, exactly one of several writes that falsify their own guard succeeds. This is not consensus: two coordinators,
@@ -21,7 +23,7 @@ or two data centers, can each let one pass, and the writes then merge like any o
 The coordinator reads a quorum before it checks a guard, except for `plain`, which stands for a read of one replica.
 """
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
@@ -43,6 +45,39 @@ RUN: Final = "run"
 RAISES: Final = "raises"
 ANSWER: Final = "answer"
 PRESENCE: Final = "presence"
+PARTS: Final = "parts"
+TERMS: Final = "terms"
+
+
+class Terms(NamedTuple):
+    """A guard, if any, and what else its write asks of the coordinator.
+
+    The attempts of one change have the same `turn`. If one that `wants_turn` fails, other writes wait for the next
+    (`node.write.turns`). A write that names the bucket's `decider` is checked and made in that data center. One that
+    `follows_key` gets no time to live if the expiry of its key was set or removed.
+    """
+
+    guard: list[Any] | None = None
+    turn: bytes = b""
+    wants_turn: bool = False
+    decider: str = ""
+    follows_key: bool = False
+
+
+def guard_with(terms: Terms) -> list[Any]:
+    """Return the guard that carries some terms."""
+    return [TERMS, [*terms], b""]
+
+
+def terms_in(guard: list[Any] | None) -> Terms | None:
+    """Return the terms of a guard, if it has any. Raises `InvalidRequest`."""
+    if guard is None or guard[0] != TERMS:
+        return None
+    wire = guard[1]
+    is_typed = type(wire) is list and [type(one) for one in wire[1:]] == [bytes, bool, str, bool]
+    if not is_typed or len(wire[1]) > 16 or not (wire[0] is None or (type(wire[0]) is list and len(wire[0]) == 3)):
+        raise InvalidRequest("terms must be [guard, turn, wants_turn, decider, follows_key]")
+    return Terms(wire[0], wire[1], wire[2], wire[3], wire[4])
 
 
 def guard_of(probe: str, query: Query | None, found: Any) -> list[Any]:
@@ -61,6 +96,8 @@ def guard_of(probe: str, query: Query | None, found: Any) -> list[Any]:
     elif query is not None and query.kind == "fields":
         # Without the context of the key, which a write of any other field changes.
         found = Entry.from_bytes(found).state.to_wire()
+    elif query is not None and query.kind == "excerpt" and found is not None:
+        found = [Entry.from_bytes(found[0]).state.to_wire(), found[1], None if probe == PARTS else found[2], found[3]]
     return [probe, None if query is None else query.to_wire(), digest_of(b"", cbor.encode(found))]
 
 
@@ -110,7 +147,7 @@ def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
         sketch, held = checked_sketch(wire), entry.state_at(now)
         assert isinstance(held, HyperLogLog)
         actual = sketch_guard(sketch, held.is_raised_by(sketch))
-    elif type(wire) is list and (probe == ANSWER or (probe == PRESENCE and wire[1:2] == ["scores"])):
+    elif type(wire) is list and (probe in (ANSWER, PARTS) or (probe == PRESENCE and wire[1:2] == ["scores"])):
         query = query_from_wire(entry.type_tag, wire)
         actual = guard_of(probe, query, answer(entry, query, now))
     else:

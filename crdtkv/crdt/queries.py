@@ -18,6 +18,12 @@ the only evaluator: nodes apply it to the result of a read, and clients to the w
 
 `versions` of a register key returns its state in wire form, with the expired siblings as long as one has not expired.
 
+`excerpt plan name…` reads all that a transaction uses of a set, board or map. The plan is `[is_counted, item…]` as
+CBOR. The items are a *trial* on a copy of a board: operations, queries of ranks, and `take`, a `range` whose members
+are then removed. The result is `[entry, rest, [end, cutoff], answers]`: an entry with the named and the taken members,
+the number of the others (at most 1, unless `is_counted`), and an answer for each item. It is None if the trial fails
+or has too many members.
+
 Queries for named parts apply expiry to those parts alone. The others need the collection without its expired values,
 which is computed once and kept with the state until the next value expires.
 """
@@ -25,9 +31,10 @@ which is computed once and kept with the state until the next value expires.
 import math
 from typing import Any, Final, NamedTuple
 
+from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
 from crdtkv.crdt.board import Board
-from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.causal import CausalState, Event
 from crdtkv.crdt.cutoffs import cutoff_of
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.entry import Entry
@@ -36,12 +43,19 @@ from crdtkv.crdt.map import ANY_TYPE, FIELD_TYPES, Field, Map, path_of
 from crdtkv.crdt.parts import Parts, Unexpired
 from crdtkv.crdt.ranking import Ranking, is_bound
 from crdtkv.crdt.registry import TYPES, type_named
-from crdtkv.errors import InvalidRequest
+from crdtkv.encoding import cbor
+from crdtkv.errors import InvalidRequest, ProtocolError
 
 #: The orders of a board (`ranking`): the native one, and that of Redis in both directions.
 HIGHEST_FIRST: Final = 0
 BY_TEXT: Final = 1
 BY_TEXT_REVERSED: Final = 2
+
+#: The questions of a trial, and the most items that it has.
+OF_RANKS: Final = ("rank", "count", "range")
+TAKE: Final = "take"
+TRIAL_MAX: Final = 256
+_TRIAL_ACTOR: Final = "trial"
 
 _SETS: Final = ("set", "rwset", "gset")
 #: By kind: the types, and a letter for each argument (`_fits`). A final `*` stands for any number of byte strings.
@@ -55,6 +69,7 @@ _KINDS: Final[dict[str, tuple[tuple[str, ...], str]]] = {
     "types": (("map",), "*"),
     "fields": (("map",), "t*"),
     "names": (("map",), ""),
+    "excerpt": (("set", "board", "map"), "b*"),
     "versions": (("register",), ""),
     "expiry": (tuple(TYPES), ""),
 }
@@ -83,7 +98,7 @@ def query_from_wire(type_tag: str, wire: list[Any]) -> Query:
         raise InvalidRequest(f"a query must be [path, kind, argument…], with one of the kinds {', '.join(_KINDS)}")
     path, kind, arguments = wire[0], wire[1], wire[2:]
     if path:
-        if kind in ("expiry", "versions"):
+        if kind in ("expiry", "versions", "excerpt"):
             raise InvalidRequest(f"the query {kind} applies to keys, not to fields")
         if type_tag != Map.type_tag:
             raise InvalidRequest("only maps have fields")
@@ -98,7 +113,23 @@ def query_from_wire(type_tag: str, wire: list[Any]) -> Query:
         letters += "b" * (len(arguments) - len(letters))
     if len(arguments) != len(letters) or not all(map(_fits, letters, arguments)):
         raise InvalidRequest(f"the query {kind} has wrong arguments")
+    if kind == "excerpt":
+        _check_plan(type_tag, arguments[0])
     return Query(tuple(path), kind, tuple(arguments))
+
+
+def _check_plan(type_tag: str, encoded: bytes) -> None:
+    try:
+        plan = cbor.decode(encoded)
+    except ProtocolError:
+        plan = None
+    if type(plan) is not list or not 0 <= len(plan) - 1 <= (TRIAL_MAX if type_tag == Board.type_tag else 0):
+        raise InvalidRequest(f"a plan must be [is_counted, item…], with at most {TRIAL_MAX} items, for a board only")
+    for item in plan[1:]:
+        if type(item) is list and item and (item[0] == TAKE or item[0] in OF_RANKS):
+            query_from_wire(type_tag, [[], "range" if item[0] == TAKE else item[0], *item[1:]])
+        elif type(item) is not list or len(item) < 2 or type(item[0]) is not str or type(item[1]) is not bytes:
+            raise InvalidRequest("an item of a trial must be a query of ranks, or an operation on named members")
 
 
 def _fits(letter: str, argument: Any) -> bool:
@@ -117,6 +148,8 @@ def _fits(letter: str, argument: Any) -> bool:
 
 def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     """Return the result of a valid query, as a reader sees the entry at a hybrid time."""
+    if query.kind == "excerpt":
+        return _for_transaction(entry, query.arguments, now)
     if query.kind == "versions":
         return [] if entry.state_at(now).is_empty else entry.state.to_wire()
     return _expiry(entry, now) if query.kind == "expiry" else _of_collection(entry, query, now)
@@ -124,6 +157,9 @@ def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
 
 def prepare(entry: Entry, query: Query, now: HybridTimestamp) -> bool:
     """Compute the count or ranking that a valid query needs; return whether that took a pass over many parts."""
+    if query.kind == "excerpt":
+        has_trial = len(cbor.decode(query.arguments[0])) > 1
+        query = Query((), "count", (BY_TEXT, 0, 0)) if has_trial else Query((), "size", ())
     if query.kind not in ("size", "names", "rank", "count", "range"):
         return False
     state: Parts[Any, Any] = _unexpired(entry, _state_at(entry.state, query.path), now)
@@ -158,6 +194,46 @@ def _of_collection(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     if kind in ("size", "names"):
         return state.count if kind == "size" else state.name_count
     return _rank(state, arguments[0], arguments[1]) if kind == "rank" else _range(state, arguments)
+
+
+def _for_transaction(entry: Entry, arguments: tuple[Any, ...], now: HybridTimestamp) -> object:
+    """Answer `excerpt`."""
+    plan, state, keys = cbor.decode(arguments[0]), _unexpired(entry, entry.state, now), [*arguments[1:]]
+    try:
+        answers = _trial(Entry(state, entry.context), plan[1:], keys) if len(plan) > 1 else []
+    except InvalidRequest:
+        return None
+    if isinstance(state, Map):
+        keys = [field for name in keys for field in state.named(ANY_TYPE, name)]
+    some = _excerpt(entry, state, keys, now)
+    shown: Any = some.state
+    rest = state.name_count - shown.name_count if plan[0] and isinstance(state, Map) else state.count - shown.count
+    return [some.to_bytes(), rest if plan[0] else min(rest, 1), _expiry(entry, now)[1:], answers]
+
+
+def _trial(entry: Entry, items: list[Any], taken: list[Any]) -> list[object]:
+    """Return the answers of a trial, and append the members that it has `taken`. Raises `InvalidRequest`."""
+    board = entry.state
+    assert isinstance(board, Board)
+    board.ranked(True)  # the copies inherit it
+    answers: list[object] = []
+    room = 2 * MAX_ELEMENTS
+    for item in items:
+        kind, arguments = item[0], item[1:]
+        found: Any = None
+        if kind == TAKE or kind in OF_RANKS:
+            found = _of_collection(entry, Query((), "range" if kind == TAKE else kind, tuple(arguments)), 0)
+        answers.append(found)
+        room -= len(found if type(found) is list else arguments)
+        if room < 0:
+            raise InvalidRequest("the trial has too many members")
+        if kind == TAKE:
+            kind, arguments = "remove", found[1::2]
+            taken.extend(arguments)
+        if arguments and kind not in OF_RANKS:
+            event = Event(Dot(_TRIAL_ACTOR, entry.context.highest(_TRIAL_ACTOR) + 1), 1)
+            entry = entry.merge(entry.delta(kind, arguments, event))
+    return answers
 
 
 def _expiry(entry: Entry, now: HybridTimestamp) -> list[int | None]:

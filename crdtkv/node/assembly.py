@@ -11,6 +11,7 @@ from crdtkv.node.attempts.earlier_tries import EarlierTries
 from crdtkv.node.attempts.open_offers import OpenOffers
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.conditional.acceptor import Acceptor
+from crdtkv.node.conditional.guarded_writes import GuardedWrites
 from crdtkv.node.conditional.inheritance import Inheritance
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.requests import ConditionalRequests, Fetching
@@ -100,6 +101,7 @@ from crdtkv.node.write.mutation_flow import MutationFlow
 from crdtkv.node.write.offers import Offers
 from crdtkv.node.write.replica_writes import ReplicaWrites
 from crdtkv.node.write.replication import Replication
+from crdtkv.node.write.turns import Turns
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
 from crdtkv.storage.gauge import Gauge
@@ -326,6 +328,7 @@ def assemble(  # noqa: PLR0915
     batches = Upkeep(kernel, replica, keys, gate, quorum_calls, comparisons, acceptor.open)
     upkeep = Rules(kernel, replica, batches, collection.hint_search)
     leftover_search = LeftoverSearch(kernel, store, upkeep.leftovers, horizons, config.storage.erase_within_s)
+    fetching, turns = Fetching(kernel, keys, bus, applier), Turns(kernel)
     mutation_flow = MutationFlow(
         kernel,
         router,
@@ -340,6 +343,8 @@ def assemble(  # noqa: PLR0915
         cluster.ttls_ms,
         proposer.has_round,
         proposer.postpone,
+        turns,
+        GuardedWrites(kernel, router, local, operations, remote_forwarding, fetching, turns).forwards,
     )
     return Parts(
         kernel=kernel,
@@ -385,9 +390,7 @@ def assemble(  # noqa: PLR0915
         ),
         mutation_flow=mutation_flow,
         conditional=conditional,
-        conditional_requests=ConditionalRequests(
-            kernel, router, local, remote_forwarding, proposer, Fetching(kernel, keys, bus, applier)
-        ),
+        conditional_requests=ConditionalRequests(kernel, router, local, remote_forwarding, proposer, fetching),
         inheritance=Inheritance(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
         traffic=BucketTraffic(cluster),

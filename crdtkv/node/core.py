@@ -285,6 +285,7 @@ class NodeCore:
             self.admission.queues.withdraw(withdrawals)
             parts.gate.withdraw(withdrawals)
             parts.offers.withdraw(withdrawals)
+            parts.mutation_flow.turns.withdraw(withdrawals)
             parts.conditional.proposer.withdraw_postponed(withdrawals)
             parts.rights.withdraw(withdrawals)
             parts.watching.withdraw(withdrawals)

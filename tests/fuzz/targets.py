@@ -52,6 +52,7 @@ OPERATIONS: list[tuple[str, str, list[Any]]] = [
     ("map", "update", [[], "batch", ["board", b"b", "set", b"\x01", 1, b"\x02", 2], ["", b"n", "delete"]]),
 ]
 QUERIES: list[list[Any]] = [
+    [[], "excerpt", cbor.encode([True, ["increment", b"a", 1], ["take", 1, 0, 9, 0, 1], ["rank", 1, b"a"]]), b"a"],
     [[], "size"],
     [[], "types", b"b"],
     [[], "fields", "", b"b"],
@@ -93,6 +94,8 @@ def query(data: bytes) -> None:
     """What is accepted has an answer."""
     wire, one = cbor.decode(data), entries()[-1]
     if type(wire) is list:
+        if wire[1:2] == ["excerpt"]:  # only a board has trials
+            one = next(entry for entry in entries() if entry.type_tag == "board")
         cbor.encode(answer(one, query_from_wire(one.type_tag, wire), 0))
 
 

@@ -1,6 +1,7 @@
 """Conditional writes: CASPaxos on the home replicas of a key.
 
 - `requests`: checks a client's request, and forwards it to the preferred proposer or the deciding data center.
+- `guarded_writes`: takes guarded writes to the same node.
 - `proposer`, `key_queue`, `round`, `deciding`: queue requests by key, run the phases, and compute what to propose.
 - `service`, `acceptor`, `tenure`: the promises and votes of a replica.
 - `inheritance`: passes them to a node that replaces a disk or gains shards.

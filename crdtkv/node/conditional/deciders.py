@@ -6,8 +6,10 @@ one, so the configuration file cannot make such a change: a node notes the choic
 
 import json
 
-from crdtkv.errors import ConfigError, Overloaded
+from crdtkv.errors import ConfigError, InvalidRequest, Overloaded
 from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.kernel.events import Peer
+from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.key_index import may_have_entries
 from crdtkv.ring.catalog import PAUSED, definition_in
 from crdtkv.ring.moves import is_paused
@@ -31,6 +33,26 @@ def pause_of(cluster: ClusterView, identity: bytes) -> Overloaded | None:
     ):
         return Overloaded(f"conditional writes of bucket {name!r} are paused until its move is complete: retry")
     return None
+
+
+def remote_decider(cluster: ClusterView, peer: Peer, key: PlacedKey) -> str | None:
+    """Return the `conditional_datacenter` of a key's bucket, if it is another one.
+
+    Raises:
+        Overloaded, InvalidRequest: the bucket is paused, or a request of this peer must not be forwarded.
+    """
+    if (pause := pause_of(cluster, key.identity)) is not None:
+        raise pause
+    name = key.identity.partition(b"\0")[0].decode()
+    bucket = cluster.buckets[name]
+    decider = bucket.conditional_datacenter
+    if decider is None or decider == cluster.datacenter:
+        return None
+    if isinstance(peer, str):
+        raise InvalidRequest(f"the nodes disagree about which data center decides bucket {name!r}")
+    if bucket.elsewhere == "refuse" and not cluster.factor(key.shard):
+        raise InvalidRequest(f"{cluster.datacenter} does not forward bucket {name!r}: connect to {decider}")
+    return decider
 
 
 def keep_deciders(cluster: ClusterView, store: Store) -> None:

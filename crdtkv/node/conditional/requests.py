@@ -10,17 +10,25 @@ from functools import partial
 from typing import Final
 
 from crdtkv.crdt.cutoffs import SET_EXPIRY
-from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, StorageError, Unavailable, WriteTimeout
+from crdtkv.errors import (
+    CrdtkvError,
+    GuardFailed,
+    InsufficientStorage,
+    InvalidRequest,
+    StorageError,
+    Unavailable,
+    WriteTimeout,
+)
 from crdtkv.features import version_with
 from crdtkv.node.attempts.forwarding import ForwardCall, begin_by_at
 from crdtkv.node.attempts.operations import ID_BYTES
-from crdtkv.node.conditional.deciders import pause_of
+from crdtkv.node.conditional.deciders import pause_of, remote_decider
 from crdtkv.node.conditional.key_queue import QueuedRequest
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.round import lack_of_majority, voters_of
 from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.bus_link import BusLink
-from crdtkv.node.geo_rpc.remote_calls import RemoteRead
+from crdtkv.node.geo_rpc.remote_calls import RemoteRead, RemoteWrite
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.events import Peer
@@ -30,7 +38,7 @@ from crdtkv.node.kernel.requester import Requester, requester_of
 from crdtkv.node.requests.router import UNKNOWN, RequestRouter, deadline_of
 from crdtkv.node.write.mutation_flow import MAX_TTL_MS
 from crdtkv.quorum.level import LINEARIZABLE, majority
-from crdtkv.wire.client_messages import ErrorReply
+from crdtkv.wire.client_messages import ErrorReply, MutateRequest
 from crdtkv.wire.conditional_messages import (
     DELETE,
     GET,
@@ -72,19 +80,26 @@ class Fetching:
             if (error := lack_of_majority(homes, voters_of(self._cluster, homes))) is not None:
                 raise error
 
+    def send_own(self, decider: str, identity: bytes, local: LocalCopy, deadline_s: float) -> None:
+        """Send this node's entry of a key to the deciding data center, ahead of the stream."""
+        key = self._served(identity)
+        if key is not None and (entry := local.read(key)[0]) is not None:
+            RemoteWrite(self._kernel, self._bus, key, entry, False, lambda *_: None).begin([decider], 1, deadline_s)
+
     def answered(
         self,
         decider: str,
         requester: Requester,
-        request: ConditionalRequest,
+        request: ConditionalRequest | MutateRequest,
         deadline_s: float,
         node: str,
         sent_s: float,
         answer: Message,
     ) -> None:
-        """Pass on an answer: at once, unless the write was applied and this data center serves its bucket."""
+        """Pass on an answer: after the entry, if it is served here and the write was applied or its guard failed."""
         key, generations = self._served(request.identity), self._cluster.generations
-        if key is None or not isinstance(answer, ConditionalReply) or not answer.revision:
+        is_refused = isinstance(answer, ErrorReply) and answer.code != GuardFailed.code
+        if key is None or is_refused or (isinstance(answer, ConditionalReply) and not answer.revision):
             requester.pass_on(self._step, node, sent_s, answer)
             return
 
@@ -223,14 +238,7 @@ class ConditionalRequests:
         name = key.identity.partition(b"\0")[0].decode()
         bucket = cluster.buckets[name]
         deadline_s = deadline_of(requester, request.timeout_ms)
-        decider = bucket.conditional_datacenter
-        if (pause := pause_of(cluster, key.identity)) is not None:
-            raise pause
-        if decider is not None and decider != cluster.datacenter:
-            if isinstance(peer, str):
-                raise InvalidRequest(f"the nodes disagree about which data center decides bucket {name!r}")
-            if bucket.elsewhere == "refuse" and not cluster.factor(key.shard):
-                raise InvalidRequest(f"{cluster.datacenter} does not forward bucket {name!r}: connect to {decider}")
+        if (decider := remote_decider(cluster, peer, key)) is not None:
             if request.operation in (PUT, SET_EXPIRY):  # a delete may free a lock, and is worth an unknown outcome
                 self._fetching.check_majority(key)
             answered = partial(self._fetching.answered, decider, requester, request, deadline_s)

@@ -130,12 +130,12 @@ class RemoteForwarding(Call):
         self,
         datacenter: str,
         requester: Requester,
-        request: ConditionalRequest,
+        request: ConditionalRequest | MutateRequest,
         shard: int,
         deadline_s: float,
         answered: Answered,
     ) -> None:
-        """Forward a conditional write to the data center that decides it.
+        """Forward a conditional or guarded write to the data center that decides it.
 
         Raises:
             Unavailable, Overloaded: as `forward` does.

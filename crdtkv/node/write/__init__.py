@@ -9,6 +9,7 @@
 - `mutation_flow`: the phases of one `mutation`.
 - `replication`: sends the writes of a step as one call, until one of them fares differently.
 - `adds`: gathers the adds of a step to one large set. `catch_ups`: one whole entry serves many refused deltas.
+- `turns`: other writes wait for the next attempt of a client whose guard has failed.
 - `replica_writes`: the side of the other replicas.
 
 Invariant: a refused write has written nothing, or its error says that it may have.

@@ -6,6 +6,7 @@ from typing import Protocol
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import terms_in
 from crdtkv.crdt.registry import EXCLUSIVE
 from crdtkv.errors import CrdtkvError, Unavailable
 from crdtkv.node.kernel.cluster_view import ClusterView
@@ -28,12 +29,14 @@ class Mutation:
         "attempt",
         "deadline_s",
         "guard",
+        "has_waited",
         "key",
         "quorum",
         "read_first",
         "request",
         "requester",
         "seen",
+        "terms",
         "ttl_ms",
     )
 
@@ -55,6 +58,9 @@ class Mutation:
         self.key = key
         self.seen = seen
         self.guard = guard
+        self.terms = None if guard is None else terms_in(guard)
+        #: Whether it has waited for a turn (`turns`).
+        self.has_waited = False
         self.quorum = quorum
         self.read_first = read_first
         self.ttl_ms = ttl_ms

@@ -24,12 +24,13 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import OF_NODES, REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import needs_quorum
+from crdtkv.crdt.guards import Terms, needs_quorum, terms_in
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.registry import OPERATIONS, TYPES, changes_several
 from crdtkv.encoding import cbor
 from crdtkv.errors import (
     CrdtkvError,
+    GuardFailed,
     InsufficientRights,
     InvalidRequest,
     Overloaded,
@@ -55,6 +56,7 @@ from crdtkv.node.write.adds import Adds
 from crdtkv.node.write.mutation import ClientWrite, Mutation
 from crdtkv.node.write.offers import Offer, Offers
 from crdtkv.node.write.replication import Replication
+from crdtkv.node.write.turns import Turns
 from crdtkv.quorum.level import majority
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.compat.attempts import Attempt, Offered
@@ -124,6 +126,8 @@ class MutationFlow:
         bucket_ttls_ms: dict[bytes, int],
         has_round: Callable[[PlacedKey], bool],
         postpone: Callable[[PlacedKey, Requester, Callable[[], None]], None],
+        turns: Turns,
+        forwards_guarded: Callable[[Requester, MutateRequest, PlacedKey, Terms | None], bool],
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -138,6 +142,8 @@ class MutationFlow:
         self._bucket_ttls_ms = bucket_ttls_ms
         self._has_round = has_round
         self._postpone = postpone
+        self.turns = turns
+        self._forwards_guarded = forwards_guarded
         self.adds = Adds(kernel, replica, self._make_together)
 
     def mutate(self, peer: Peer, request: MutateRequest) -> None:
@@ -181,6 +187,8 @@ class MutationFlow:
             raise InvalidRequest(
                 f"a bcounter does not support {level}, because fallback replicas have no rights: use ONE"
             )
+        if guard is not None and self._forwards_guarded(requester, request, key, terms_in(guard)):
+            return None
         attempt = Attempt(request.operation_id)
         if attempt.number and (quorum is not None or self._cluster.takes_requests(key.shard)):
             is_allowed = quorum.allows_tentative if quorum else self._cluster.allows_tentative(key.shard, level)
@@ -289,6 +297,8 @@ class MutationFlow:
         """Return whether nothing about its key or its replicas delays a write, or refuses it."""
         if not self._cluster.standing.writes or mutation.quorum.ring_version != self._cluster.ring_version:
             return False
+        if self.turns.is_taken(mutation.key.storage_key):
+            return False
         return mutation.has_same_replicas(self._cluster) and not self._offers.must_wait(mutation)
 
     def _make_together(self, mutations: list[Mutation]) -> None:
@@ -310,13 +320,12 @@ class MutationFlow:
 
     def _make_alone(self, mutation: Mutation) -> None:
         """Mint the dot, unless the client has given up this try by now."""
-        if self._is_outdated(mutation):
+        if self._is_outdated(mutation) or self.turns.delays(mutation, self._resume):
             return
-        step = self._step
-        request, quorum = mutation.request, mutation.quorum
+        step, quorum, has_lost = self._step, mutation.quorum, False
         try:
             must_wait = self._offers.must_wait(mutation)
-            if mutation.is_expired(step.now.monotonic_s) and (request.begin_by_ms or must_wait):
+            if mutation.is_expired(step.now.monotonic_s) and (mutation.request.begin_by_ms or must_wait):
                 raise Overloaded("the write expired before it started and was not applied: retry")
             if not self._cluster.standing.writes:
                 raise self._cluster.standing.refusal(quorum.required)
@@ -327,6 +336,18 @@ class MutationFlow:
                 return
             if mutation.guard is not None:
                 self._offers.check_guard(mutation, mutation.guard)
+        except CrdtkvError as error:
+            has_lost = isinstance(error, GuardFailed)
+            mutation.refuse(step, error)
+        else:
+            self._mint(mutation)
+        if mutation.terms is not None:
+            self.turns.tried(mutation.key.storage_key, mutation.terms, has_lost)
+
+    def _mint(self, mutation: Mutation) -> None:
+        """Make a write that need not wait, and send it to the other replicas."""
+        step, request, quorum = self._step, mutation.request, mutation.quorum
+        try:
             if mutation.attempt.number:
                 self._offer([mutation], self._prepare_offer([mutation]))
                 return

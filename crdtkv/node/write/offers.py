@@ -13,8 +13,9 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from crdtkv.crdt.causal import Event
+from crdtkv.crdt.cutoffs import set_ones
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import check_guard
+from crdtkv.crdt.guards import Terms, check_guard
 from crdtkv.errors import InsufficientStorage, Overloaded
 from crdtkv.node.attempts.open_offers import Batch, OpenOffers
 from crdtkv.node.attempts.operations import Operations, encoded_record
@@ -146,12 +147,19 @@ class Offers(Scheduled):
                 del self._waiting[storage_key]
 
     def check_guard(self, mutation: Mutation, guard: list[object]) -> None:
-        """Check a guard against the entry that a write would be made on now. Raises the errors of `check_guard`."""
+        """Check a guard against the entry that a write would be made on now, and let the write follow its expiry.
+
+        Raises the errors of `check_guard`.
+        """
         key = mutation.key
         # An ordinary write that has stopped waiting for a batch is made on the stored entry.
         pending = self._pending.get(key.storage_key) if mutation.attempt.number else None
         entry = self._local.entry(key)[0] if pending is None else pending.offers[-1].result
-        check_guard(guard, entry or Entry.empty(key.type_tag), self._replica.expiry_now)
+        entry, now, terms = entry or Entry.empty(key.type_tag), self._replica.expiry_now, mutation.terms or Terms(guard)
+        if terms.guard is not None:
+            check_guard(terms.guard, entry, now)
+        if terms.follows_key and set_ones(entry.cutoffs) and not entry.is_past_cutoff(now):
+            mutation.ttl_ms = mutation.ttl_ms if entry.state_at(now).is_empty else 0
 
     def make(self, mutations: list[Mutation]) -> Offer:
         """Make a tentative write that need not wait, of one operation or of a group of adds (`adds`).
