@@ -8,7 +8,6 @@ that fails when it runs affects no other.
 
 import asyncio
 from collections.abc import Callable
-from itertools import count
 from typing import NamedTuple
 
 from crdtkv.errors import Forbidden, InvalidRequest, ValueTooLarge
@@ -18,7 +17,8 @@ from crdtkv.resp.families.key_commands import atomic_commands_on
 from crdtkv.resp.protocol.replies import OK, Failure, NoArray, Reply, Status
 from crdtkv.resp.protocol.table import BLIND_WRITES, Arguments, Command, Table
 from crdtkv.resp.scripting.scripts import Scripts, check_cluster
-from crdtkv.resp.stored.draft import OVERFULL, STEPS_AT_ONCE, Draft, SecondKey, second_key
+from crdtkv.resp.stored.atomic import drafted
+from crdtkv.resp.stored.draft import OVERFULL, STEPS_AT_ONCE, Draft, Overfull, SecondKey, second_key
 
 #: The most memory of one queue; each argument counts as `_ARGUMENT_BYTES` more than it has.
 QUEUE_BYTES_MAX = 64 * 1024 * 1024
@@ -144,22 +144,27 @@ class Transactions:
         """Return the replies; none if nothing was applied, and the commands may run as a batch."""
         keys, writes = self._database().keys, {call.name for call in queue if call.command.flag == "write"}
         is_blind = all(call.name in BLIND_WRITES for call in queue)
-        sees_old_value, runs = not is_blind and queue[0].name not in ("set", "setex", "psetex"), count()
+        sees_old_value, runs = not is_blind and queue[0].name not in ("set", "setex", "psetex"), 0
 
         async def run(draft: Draft) -> list[Reply]:
-            if is_blind and (next(runs) - 1) * len(queue) > _WASTED_MAX:
+            nonlocal runs
+            if is_blind and (runs - 1) * len(queue) > _WASTED_MAX:
                 raise InvalidRequest("other clients keep changing the key")
             draft.keeps_counter, draft.is_conditional = writes <= _OF_COUNTERS, False
             replies = await self._run_on(draft, queue)
+            runs += draft.is_valid
+            if Failure(f"ERR {OVERFULL}") in replies:
+                raise Overfull(OVERFULL)  # that script may fit alone
             draft.is_conditional |= sees_old_value and bool(draft.steps_of("register"))
             return replies
 
+        is_partial = not any(call.name.startswith("eval") for call in queue)
         try:
             if writes:
-                replies = await keys.atomically(key, run, kind=_kind_of(queue))
+                replies = await keys.atomically(key, run, kind=_kind_of(queue), is_partial=is_partial)
             else:
-                replies = await run(Draft(await keys.snapshot(key, False)))
-        except (SecondKey, Forbidden):
+                _, replies = await drafted(keys, key, run, is_partial)
+        except (SecondKey, Forbidden, Overfull):
             return {}
         except (InvalidRequest, ValueTooLarge):
             if is_blind:
@@ -176,7 +181,7 @@ class Transactions:
         for call in queue:
             replies.append(await Call(call.name, table[call.name], call.arguments).run())
             if draft.is_overfull:
-                raise InvalidRequest(OVERFULL)
+                raise Overfull(OVERFULL)
             if len(replies) % STEPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
         if draft.other_key is not None:

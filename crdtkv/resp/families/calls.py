@@ -8,10 +8,16 @@ from crdtkv.resp.families.refusals import refusal
 from crdtkv.resp.protocol.arguments import InCommand
 from crdtkv.resp.protocol.replies import Failure, Reply
 from crdtkv.resp.protocol.table import Arguments, Command, Table
-from crdtkv.resp.stored.draft import SecondKey
+from crdtkv.resp.stored.draft import Overfull, SecondKey
 from crdtkv.resp.stored.turns import attempts
 
-_CODES: dict[type, str] = {InvalidRequest: "ERR", SecondKey: "ERR", WriteTimeout: "TIMEOUT", Forbidden: "NOPERM"}
+_CODES: dict[type, str] = {
+    InvalidRequest: "ERR",
+    SecondKey: "ERR",
+    Overfull: "ERR",
+    WriteTimeout: "TIMEOUT",
+    Forbidden: "NOPERM",
+}
 
 log = logging.getLogger("crdtkv.resp")
 

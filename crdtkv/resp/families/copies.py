@@ -24,7 +24,10 @@ from crdtkv.resp.stored.values import chunks
 
 
 class Value(NamedTuple):
-    """The operations that make a value from nothing, and the Unix time in milliseconds at which it expires."""
+    """The operations that make a value from nothing, and the Unix time in milliseconds at which it expires.
+
+    That is 0 for never, and None for the default of the bucket.
+    """
 
     type_tag: str
     steps: list[Step]
@@ -137,7 +140,7 @@ async def replace(draft: Draft, value: Value | None) -> None:
     await draft.delete(draft.key, draft.types)
     if value is None or not value.steps:
         return
-    ttl_s = None if value.ends_ms is None else max(1, value.ends_ms - draft.now_ms) / 1000
+    ttl_s = value.ends_ms and max(1, value.ends_ms - draft.now_ms) / 1000
     if value.type_tag == "register":
         draft.set_string(value.steps[0][1], Lifetime(ttl_s))
         return
@@ -163,7 +166,7 @@ async def _read(draft: Draft) -> Value | None:
         steps = score_steps(draft, dict(state.ranking()))
     else:
         steps = [["add", *some] for some in chunks(state.members)] if type_tag == "set" else [["add", [state.joined]]]
-    return Value(type_tag, steps, draft.ends_ms)
+    return Value(type_tag, steps, draft.ends_ms or (0 if draft.default_ttl_s else None))
 
 
 def _field(name: bytes, states: dict[str, Any]) -> Step:

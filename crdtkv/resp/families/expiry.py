@@ -109,8 +109,8 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
     had_one = False
     for type_tag in types:
         (_, end_ms, cutoff_ms), unchanged = await keyspace.expiry(type_tag, key)
-        # Members and fields keep their own times to live.
-        if (cutoff_ms if type_tag in COLLECTIONS else end_ms) is not None:
+        # Members and fields keep their own times to live, unless those are lifted.
+        if (cutoff_ms if type_tag in COLLECTIONS and not keyspace.lifts else end_ms) is not None:
             first_guard = guard or unchanged if type_tag == types[0] else None
             had_one |= bool(await keyspace.write(type_tag, key, [SET_EXPIRY], first_guard, 0))
     return had_one

@@ -171,7 +171,7 @@ class Hashes:
         entry = Entry.from_bytes(encoded)
         assert isinstance(entry.state, Map)
         if entry.state.is_empty:
-            await self._keyspace.size("map", key)
+            await self._keyspace.check_type("map", key)
         return fields_by_name(entry.state), entry, guard
 
     async def _set(self, key: bytes, new: dict[bytes, bytes], held: dict[bytes, list[str]], guard: Guard) -> None:

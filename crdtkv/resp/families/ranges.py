@@ -74,6 +74,8 @@ class Ranges:
     async def _zremrange(self, by: bytes, arguments: Arguments) -> Reply:
         """Let the coordinator choose and count the members. The guard sends all such writes to the same one."""
         keyspace, key, section = self._keyspace, arguments[0], _selection(by, BY_TEXT, *arguments[1:]).section
+        if (flat := await keyspace.take(key, section.order, *section[:4])) is not None:
+            return len(flat) // 2
         expected = len(range(await self._count(key, section))[section.start : section.stop])
         if not expected:
             return 0
@@ -107,10 +109,13 @@ class Ranges:
     async def _count(self, key: bytes, section: Section) -> int:
         count: int = (await self._keyspace.query("board", key, "count", BY_TEXT, section.low, section.high)).found
         if not count:
-            await self._keyspace.size("board", key)
+            await self._keyspace.check_type("board", key)
         return count
 
     async def _take(self, key: bytes, selection: Selection) -> Rows:
+        section, names = selection
+        if names is None and (flat := await self._keyspace.take(key, section.order, *section[:4])) is not None:
+            return [*zip(flat[::2], flat[1::2], strict=True)]
         rows, guard = await select(self._keyspace, key, selection)
         await remove_members(self._keyspace, key, [member for member, _ in rows], guard)
         return rows
@@ -122,7 +127,7 @@ async def select(keyspace: Keyspace, key: bytes, selection: Selection) -> tuple[
     part = (start, stop) if names is None else (None, None)
     (_, *flat), guard = await keyspace.query("board", key, "range", order, low, high, *part)
     if not flat:
-        await keyspace.size("board", key)
+        await keyspace.check_type("board", key)
     rows = [*zip(flat[::2], flat[1::2], strict=True)]
     return rows if names is None else [row for row in rows if names(shown_member(row[0]))][start:stop], guard
 

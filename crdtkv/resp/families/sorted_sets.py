@@ -83,7 +83,7 @@ class SortedSets:
             rank: int | None = (await self._keyspace.query("board", arguments[0], "rank", order, member)).found
             if rank is not None:
                 return rank
-        await self._keyspace.size("board", arguments[0])
+        await self._keyspace.check_type("board", arguments[0])
         return None
 
 

@@ -45,7 +45,10 @@ class Runner:
             return Done(Failure(str(error)))
         if job.snapshot is None:
             return Done(None)
-        draft.begin(job.snapshot, job.effects)
+        if job.effects and (job.snapshot, job.effects) == (draft.snapshot, draft.effects) and not draft.is_overfull:
+            draft.resume()  # or each script of a transaction would repeat the effects of all before it
+        else:
+            draft.begin(job.snapshot, job.effects)
         self._is_read_only = job.is_read_only or script.is_read_only
         try:
             done = Done(self._lua.run(script, job.keys, job.arguments), draft.effects[len(job.effects) :])

@@ -15,6 +15,9 @@ the string (`string_values`), so the value is right after each write, however lo
 
 import contextlib
 import os
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from crdtkv.causality.context import CausalContext
@@ -24,16 +27,19 @@ from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.core.conditional import Condition, Decided
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import EXPIRY, HISTORY, guard_of
+from crdtkv.crdt.guards import EXISTS, EXPIRY, HISTORY, Terms, guard_of, guard_with
 from crdtkv.crdt.intents import DELETED
 from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge
-from crdtkv.resp.stored.draft import KEPT, Draft, Lifetime
-from crdtkv.resp.stored.groups import Member, carry_out
-from crdtkv.resp.stored.keyspace import COLLECTIONS, STRINGS, Guard, left_over
+from crdtkv.features import version_with
+from crdtkv.resp.stored.draft import KEPT, Draft, Lifetime, Snapshot, history_guard
+from crdtkv.resp.stored.excerpts import Excerpts, PartialDraft
+from crdtkv.resp.stored.groups import Member, carry_out, run_group
+from crdtkv.resp.stored.keyspace import COLLECTIONS, STRINGS, Guard, Step, T, left_over
 from crdtkv.resp.stored.precedence import with_basis
 from crdtkv.resp.stored.steps import is_removal
 from crdtkv.resp.stored.string_values import ACTOR, String, stored_form
 from crdtkv.resp.stored.turns import attempts
+from crdtkv.wire.client_messages import MutateReply
 from crdtkv.wire.conditional_messages import DELETE, GET, PUT, timed_writes_in, writes_in
 
 if TYPE_CHECKING:
@@ -45,6 +51,9 @@ APART_MS: Final = 100
 _IN_ONE_TURN: Final = 2
 #: After a failed condition, other gateways wait so long for the next attempt. Otherwise a busy one would always win.
 _TURN_MS: Final = 500
+#: Commands that still miss something after so many excerpts get the whole key.
+_EXCERPTS_MAX: Final = 3
+_NEVER_HOLDS: Final = guard_of(EXISTS, None, None)
 _WITH_SLOTS: Final = ("counter", "board", "map")
 
 
@@ -57,19 +66,51 @@ async def atomically(keys: "StoredKeys", own: Member, overwrites: bool) -> None:
             for left in reversed(range(_IN_ONE_TURN)):
                 if own.is_done:
                     break
-                group = keys.groups.led_by(own)
-                snapshot = await keys.snapshot(own.key, overwrites)
-                if decided is not None and _is_ahead(decided, snapshot.register):
-                    # It has yet to arrive from the deciding data center.
-                    snapshot.entries["register"] = decided.to_bytes()
-                    snapshot = snapshot._replace(siblings=[], register=decided.to_bytes())
-                draft = Draft(snapshot)
+                run, began_s = partial(run_group, keys.groups.led_by(own)), time.monotonic()
+                draft, members = await drafted(keys, own.key, run, own.is_partial, overwrites, decided)
                 # The next command of this gateway would wait for the node's turn, while this one waits for it to end.
-                commit = _Commit(keys, draft, overwrites, turn, _TURN_MS if left else 0)
-                await carry_out(group, draft, commit.run)
+                # And a turn that is too short for the next attempt would only delay the others.
+                wants_turn = left and time.monotonic() - began_s < _TURN_MS / 1000
+                commit = _Commit(keys, draft, overwrites, turn, _TURN_MS if wants_turn else 0)
+                await carry_out(members, commit.run)
                 decided = commit.refused_at
         if own.is_done:
             return
+
+
+async def drafted(
+    keys: "StoredKeys",
+    key: bytes,
+    run: Callable[[Draft], Awaitable[T]],
+    is_partial: bool,
+    has_all_types: bool = False,
+    decided: Entry | None = None,
+) -> tuple[Draft, T]:
+    """Read a key, or what `run` uses of it; return the draft after `run`, and the result."""
+
+    def amended(snapshot: Snapshot) -> Snapshot:
+        if decided is None or not _is_ahead(decided, snapshot.register):
+            return snapshot
+        # It has yet to arrive from the deciding data center.
+        snapshot.entries["register"] = decided.to_bytes()
+        times = snapshot.times if decided.is_tombstone else ()
+        return snapshot._replace(siblings=[], register=decided.to_bytes(), times=times)
+
+    if is_partial and keys.features.excerpts:
+        part = PartialDraft(keys.no_snapshot()._replace(key=key))
+        for reads in range(1 + _EXCERPTS_MAX):
+            if reads:
+                part.excerpts = Excerpts(part.needs)
+                part.begin(amended(await keys.snapshot(key, False, part.excerpts)), ())
+            try:
+                result = await run(part)
+            except CrdtkvError:
+                if part.is_valid:
+                    raise
+            if part.is_valid:
+                return part, result
+    draft = Draft(amended(await keys.snapshot(key, has_all_types)))
+    return draft, await run(draft)
 
 
 def _is_ahead(decided: Entry, read: bytes | None) -> bool:
@@ -83,9 +124,9 @@ def _register_in(read: bytes | None) -> Entry:
 
 
 class _NodeTurn:
-    """The turn that the node gives after a failed condition. The next conditional operation ends it.
+    """The turn that the node gives after a failed condition or guard. The next such operation ends it.
 
-    If the next attempt needs none, or fails, a read does. Other gateways would otherwise wait for `_TURN_MS`.
+    If the next attempt needs none, or fails, one without an effect does. Others would otherwise wait for `_TURN_MS`.
     """
 
     def __init__(self, keys: "StoredKeys", key: bytes) -> None:
@@ -93,14 +134,22 @@ class _NodeTurn:
         self._key = key
         self.name = os.urandom(8)
         self.is_held = False
+        #: The type and the deciding data center of the guarded write that has got a turn.
+        self.of_guard: tuple[str, str] | None = None
 
     async def __aenter__(self) -> None:
-        self.is_held = False
+        self.is_held, self.of_guard = False, None
 
     async def __aexit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
-        if self.is_held and (error is None or isinstance(error, CrdtkvError)):
-            with contextlib.suppress(CrdtkvError):
+        if error is not None and not isinstance(error, CrdtkvError):
+            return
+        with contextlib.suppress(CrdtkvError):
+            if self.is_held:
                 await self._keys.decide(self._key, Condition(GET, None, [], turn=self.name))
+            if self.of_guard is not None:
+                type_tag, decider = self.of_guard
+                guard = guard_with(Terms(_NEVER_HOLDS, self.name, decider=decider))
+                await self._keys.write(type_tag, self._key, [SET_EXPIRY], guard)
 
 
 class _Commit:
@@ -116,6 +165,7 @@ class _Commit:
         self._register = _register_in(draft.snapshot.register)
         self._has_overtaken = draft.snapshot.register != draft.snapshot.entries.get("register")
         self._expected: list[object] = []
+        self._decider = ""
         self.refused_at: Entry | None = None
 
     async def run(self) -> None:
@@ -129,7 +179,7 @@ class _Commit:
             for one in draft.effects
         )
         if draft.is_exclusive and grants:
-            await self._check_decider()
+            await self._choose_decider()
         if not draft.is_conditional and (changed or gone)[:1] in ([], ["register"]):
             await self._write_string_plainly(gone)
             return
@@ -157,24 +207,40 @@ class _Commit:
         except CrdtkvError as error:
             raise left_over(error) from None
 
-    async def _check_decider(self) -> None:
-        """Refuse to write a collection outside the deciding data center: guards hold only within one."""
+    async def _choose_decider(self) -> None:
+        """Have the deciding data center write a collection: guards hold only within one."""
         decider = self._keys.decider
-        if decider not in (None, self._keys.datacenter):
+        if self._draft.features.guard_terms:
+            self._decider = decider or ""
+        elif decider not in (None, self._keys.datacenter):
             raise InvalidRequest(
-                f"HSETNX, watched transactions and scripts that read can write to a collection only in the bucket's "
-                f"conditional_datacenter ({decider}): use a gateway there, or keep the lock in a string"
+                f"below cluster version {version_with('guard_terms')}, HSETNX, watched transactions and scripts that "
+                f"read can write to a collection only in the bucket's conditional_datacenter ({decider}): use a "
+                "gateway there, or run `crdtkv upgrade`"
             )
-        if decider is not None:
+        elif decider is not None:
             await self._decide(Condition(GET, None, []))  # unlike a guarded write, it never fails over
 
-    def _guard(self, type_tag: str, is_needed: bool = True) -> Guard:
-        entry = self._register if type_tag == "register" else self._draft.read.get(type_tag)
-        context = None if entry is None or entry.is_tombstone else entry.context
-        return guard_of(HISTORY, None, context) if is_needed else None
+    def _guard(self, type_tag: str) -> Guard:
+        return history_guard(self._register) if type_tag == "register" else self._draft.guard(type_tag)
+
+    async def _send(self, type_tag: str, steps: list[Step], is_guarded: bool, ttl_s: float | None) -> MutateReply:
+        """Make a write that is not conditional. Only the first one of a commit goes to the deciding data center."""
+        guard, turn = self._guard(type_tag) if is_guarded else None, self._turn
+        decider, self._decider = self._decider, ""
+        has_terms = is_guarded and self._draft.features.guard_terms and type_tag != "register"
+        if has_terms:
+            guard = guard_with(Terms(guard, turn.name, self._turn_ms > 0, decider))
+            turn.of_guard = None if turn.of_guard == (type_tag, decider) else turn.of_guard
+        try:
+            return await self._keys.sequence(type_tag, self._key, steps, guard, ttl_s)
+        except GuardFailed:
+            if has_terms and self._turn_ms:
+                turn.of_guard = type_tag, decider
+            raise
 
     async def _delete(self, type_tag: str) -> None:
-        await self._keys.write(type_tag, self._key, ["delete"], self._guard(type_tag, not self._overwrites))
+        await self._send(type_tag, [["delete"]], not self._overwrites, None)
 
     async def _write(self, type_tag: str, is_guarded: bool) -> None:
         draft = self._draft
@@ -185,7 +251,9 @@ class _Commit:
         steps += [] if ttl_s is None else [[SET_EXPIRY]]
         if not steps:
             return
-        reply = await self._keys.sequence(type_tag, self._key, steps, self._guard(type_tag, is_guarded), ttl_s)
+        # A key that was emptied starts again with the default, although the node finds its earlier expiry.
+        restarts = draft.life == Lifetime() and draft.lifts
+        reply = await self._send(type_tag, steps, is_guarded, draft.default_ttl_s if restarts else ttl_s)
         if draft.keeps_counter and type_tag == "counter":
             await self._keys.finish_increment(self._key, reply, 0)
         # The expiry takes a dot, and so may the slot of a counter. If it has not, one later write passes for this one.

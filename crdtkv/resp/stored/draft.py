@@ -15,6 +15,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import KEEP
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import HISTORY, guard_of
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.queries import Query, answer
 from crdtkv.crdt.register import Register, Version
@@ -22,8 +23,8 @@ from crdtkv.crdt.sequences import STEPS_MAX
 from crdtkv.errors import InvalidRequest
 from crdtkv.features import Features, features_of
 from crdtkv.resp.protocol.numbers import sum_of
-from crdtkv.resp.stored.keyspace import COLLECTIONS, TYPES, Guard, Keyspace, Step, T
-from crdtkv.resp.stored.steps import Steps
+from crdtkv.resp.stored.keyspace import TYPES, Guard, Keyspace, Step, T, WrongType
+from crdtkv.resp.stored.steps import Steps, renews
 from crdtkv.resp.stored.string_values import ACTOR, String, incremented, overwritten, string_of
 from crdtkv.resp.stored.values import quoted, stored
 
@@ -39,6 +40,7 @@ class Snapshot(NamedTuple):
     """A key as it was read: its entries by type, and the wire form of a register that has expired siblings.
 
     `register` is that entry as the nodes show it, where an overtaken version keeps its own expiry (`precedence`).
+    `times` are the end and the cutoff of the key in Unix milliseconds, if they were read apart from the entries.
     """
 
     key: bytes
@@ -48,6 +50,8 @@ class Snapshot(NamedTuple):
     datacenter: str
     cluster_version: int
     register: bytes | None = None
+    default_ttl_s: float = 0
+    times: Sequence[int | None] = ()
 
 
 class Lifetime(NamedTuple):
@@ -66,6 +70,10 @@ class Effect(NamedTuple):
     type_tag: str
     step: Step
     life: Lifetime
+
+
+class Overfull(InvalidRequest):
+    """The effects of a transaction do not fit into one write."""
 
 
 class SecondKey(InvalidRequest):
@@ -94,7 +102,7 @@ class Draft(Keyspace):
         self._steps: defaultdict[str, Steps] = defaultdict(Steps)
         self.life = KEPT
         end = self.read[self.had[0]].expires_at if self.had else None
-        self.ends_ms = None if end is None else wall_ms_of(end)
+        self.ends_ms, self._cutoff_ms = snapshot.times or 2 * [None if end is None else wall_ms_of(end)]
         self._counter: Any = self._state("counter")
         #: The string, and the last one that the key had.
         self.value = self._last = string_of(self._state("register"), self._counter)
@@ -112,13 +120,29 @@ class Draft(Keyspace):
         self.is_last: Callable[[Draft], bool] = lambda _: False
         for effect in effects:
             self.apply(effect)
+        self.resume()
+
+    def resume(self) -> None:
+        """Prepare for the next script."""
+        self.is_used = self.reads_expiry = self.is_exclusive = False
+        self.other_key = None
         #: What `TIME` answers. It differs between the scripts that write to one draft, which may name members by it.
-        self.now_us = 1000 * snapshot.now_ms + min(len(self.effects), 999)
+        self.now_us = 1000 * self.snapshot.now_ms + len(self.effects)
 
     @property
     def types(self) -> list[str]:
         """The types that have a value, in the order of `TYPES`."""
-        return [tag for tag in TYPES if tag in self.entries and not self.entries[tag].state.is_empty]
+        return [tag for tag in TYPES if tag in self.entries and self.has(tag)]
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether all that the commands have used was read. Otherwise their replies and effects mean nothing."""
+        return True
+
+    @property
+    def default_ttl_s(self) -> float:
+        """See `Keyspace`."""
+        return self.snapshot.default_ttl_s
 
     @property
     def features(self) -> Features:
@@ -135,6 +159,14 @@ class Draft(Keyspace):
         """The time of the snapshot; it stands still, as it does during a script in Redis."""
         return self.snapshot.now_ms
 
+    def has(self, type_tag: str) -> bool:
+        """Return whether the key has a value of a type."""
+        return self._state(type_tag) is not None
+
+    def guard(self, type_tag: str) -> Guard:
+        """Return the guard that what was read of a type is unchanged."""
+        return history_guard(self.read.get(type_tag))
+
     def apply(self, effect: Effect) -> None:
         """Change the key.
 
@@ -142,6 +174,7 @@ class Draft(Keyspace):
             InvalidRequest: the operation is wrong, and nothing has changed; or it is one too many.
         """
         type_tag, (operation, *arguments), life = effect
+        is_new = not self.types
         if type_tag == "register" and operation != SET_EXPIRY:
             self._change_string(operation, arguments)
         elif operation != SET_EXPIRY:
@@ -153,14 +186,20 @@ class Draft(Keyspace):
             if type_tag == "counter" and self._state("register") is None:
                 self.value = string_of(None, self._state("counter"))
         if operation != SET_EXPIRY:
-            self._steps[type_tag].add(effect.step, type_tag in COLLECTIONS and self.features.several_at_once)
+            self._steps[type_tag].add(effect.step, type_tag, self.features)
             if type_tag != "register" and len(self._steps[type_tag].joined) >= STEPS_MAX:
                 self.is_overfull = True
                 raise InvalidRequest(TOO_MANY_WRITES)
         self.effects.append(effect)
         life = life if self.types else Lifetime()
         if not life.keeps:
-            self.life, self.ends_ms = life, self.now_ms + round(1000 * life.ttl_s) if life.ttl_s else None
+            self.life, self.ends_ms = life, self._after(life.ttl_s)
+            self._cutoff_ms = self.ends_ms if life.ttl_s else None
+        elif is_new:
+            self.ends_ms = self._after(None)
+        elif self.ends_ms and not self._cutoff_ms and type_tag != "register" and renews(effect.step):
+            end_ms = self._after(None)  # the key lasts as long as its last member or increment
+            self.ends_ms = end_ms and max(end_ms, self.ends_ms)
 
     def steps_of(self, type_tag: str) -> list[Step]:
         """Return the operations on the value of a type, without those on its expiry."""
@@ -178,7 +217,18 @@ class Draft(Keyspace):
 
     async def states(self, key: bytes, types: Sequence[str]) -> dict[str, Any]:
         """See `Keyspace`."""
-        return {tag: self.entries[tag].state for tag in await self.types_of(key) if tag in types}
+        self._check(key)
+        return {tag: self.entries[tag].state for tag in self.types if tag in types}
+
+    async def check_absent(self, key: bytes, *known: str) -> None:
+        """See `Keyspace`."""
+        self._check(key)
+        if {*self.types} - {*known}:
+            raise WrongType
+
+    async def check_type(self, type_tag: str, key: bytes) -> None:
+        """See `Keyspace`."""
+        await self.check_absent(key, *(TYPES if self.has(type_tag) else ()))
 
     async def types_of(self, key: bytes) -> list[str]:
         """See `Keyspace`."""
@@ -190,7 +240,7 @@ class Draft(Keyspace):
         self._check(key)
         if kind == "expiry":
             self.reads_expiry = True
-            return [self.now_ms, self.ends_ms, self.ends_ms]
+            return [self.now_ms, self.ends_ms, self._cutoff_ms]
         return answer(self.entries.get(type_tag) or Entry.empty(type_tag), Query((), kind, arguments), 0)
 
     def may_expire(self, fields: Entry) -> bool:
@@ -208,6 +258,8 @@ class Draft(Keyspace):
         """See `Keyspace`."""
         self._check(key)
         self.apply(Effect(type_tag, step, KEPT if ttl_s is None else Lifetime(ttl_s)))
+        if step[0] == SET_EXPIRY:
+            return int(self.has(type_tag))
         return outcome_of(self.entries[type_tag].state, step[0], step[1:]) if counts(step[0], step[1:]) else None
 
     async def write_all(self, type_tag: str, key: bytes, steps: list[Step], guard: Guard = None) -> None:
@@ -223,6 +275,8 @@ class Draft(Keyspace):
     async def increment(self, key: bytes, amount: int) -> int | None:
         """See `Keyspace`. Unless the draft `keeps_counter`, it makes a string: only those have conditional writes."""
         self._check(key)
+        if self.types[:1] == ["hll"]:
+            raise InvalidRequest("value is not an integer or out of range")
         if not self.keeps_counter or "register" in self.had or self.types[:1] not in ([], ["counter"]):
             return None
         total = sum_of(0 if self.value is None else int(self.value.text), amount)
@@ -245,6 +299,10 @@ class Draft(Keyspace):
         """See `Keyspace`."""
         self.is_exclusive = True
         return await claim(self)
+
+    def _after(self, ttl_s: float | None) -> int | None:
+        ttl_s = self.default_ttl_s if ttl_s is None else ttl_s
+        return self.now_ms + round(1000 * ttl_s) if ttl_s else None
 
     def _check(self, key: bytes) -> None:
         if key != self.key or not key:
@@ -269,6 +327,11 @@ class Draft(Keyspace):
         versions = () if value is None else (Version(Dot(ACTOR, 1), 1, value.encoded),)
         self.entries["register"] = Entry(Register(versions), entry.context)
         self.entries.pop("counter", None)
+
+
+def history_guard(entry: Entry | None) -> Guard:
+    """Return the guard that nothing was written to a value since it was read whole."""
+    return guard_of(HISTORY, None, None if entry is None or entry.is_tombstone else entry.context)
 
 
 def second_key(first: bytes, second: bytes) -> SecondKey:

@@ -27,11 +27,15 @@ _OF_ONE_MEMBER: Final = (InvalidRequest, ValueTooLarge, Forbidden)
 
 @dataclass(eq=False)
 class Member:
-    """A change that waits, and its outcome once it `is_done`. One without a `kind` is committed alone."""
+    """A change that waits, and its outcome once it `is_done`. One without a `kind` is committed alone.
+
+    If it `is_partial`, it has no other effects than those on its draft, which may be a `PartialDraft`.
+    """
 
     key: bytes
     kind: object
     change: Callable[[Draft], Awaitable[Any]]
+    is_partial: bool = False
     is_done: bool = False
     result: Any = None
     error: CrdtkvError | None = None
@@ -64,12 +68,8 @@ class Groups:
         return [leader, *islice(others, MEMBERS_MAX - 1)]
 
 
-async def carry_out(group: list[Member], draft: Draft, commit: Callable[[], Awaitable[None]]) -> None:
-    """Run the first members of a group, and commit their effects. Those that are not done then must try again.
-
-    Raises the error of the leader's own change.
-    """
-    members = await _run(group, draft)
+async def carry_out(members: list[Member], commit: Callable[[], Awaitable[None]]) -> None:
+    """Commit the effects of members that have run. Those that are not done then must try again."""
     try:
         await commit()
     except GuardFailed:
@@ -87,8 +87,8 @@ async def carry_out(group: list[Member], draft: Draft, commit: Callable[[], Awai
         _end(members, None)
 
 
-async def _run(group: list[Member], draft: Draft) -> list[Member]:
-    """Run as many members as can share a commit, and return them."""
+async def run_group(group: list[Member], draft: Draft) -> list[Member]:
+    """Run as many members as can share a commit, and return them. Raises the error of the leader's change."""
     until_s = time.monotonic() + COMPUTE_MAX_S
     group[0].result = await group[0].change(draft)
     for count, member in enumerate(group[1:], 1):
@@ -96,20 +96,18 @@ async def _run(group: list[Member], draft: Draft) -> list[Member]:
             return group[:count]
         if not await _joins(member, draft):
             draft.begin(draft.snapshot, ())
-            return await _run(group[:count], draft)
+            return await run_group(group[:count], draft)
     return group
 
 
 async def _joins(member: Member, draft: Draft) -> bool:
     """Run a member after others; return False if it might have fared differently after their commit."""
-    was_conditional, life = draft.is_conditional, draft.life
-    # Only the commit applies the bucket's default expiry.
-    awaits_expiry = bool(draft.types) and life.ttl_s is None and not (life.keeps and draft.had)
+    was_conditional = draft.is_conditional
     try:
         member.result = await member.change(draft)
     except CrdtkvError:
         return False
-    return draft.is_conditional == was_conditional and not (awaits_expiry and draft.reads_expiry)
+    return draft.is_conditional == was_conditional
 
 
 def _end(members: list[Member], error: CrdtkvError | None) -> None:

@@ -84,6 +84,16 @@ class Keyspace(ABC):
     def now_ms(self) -> int:
         """The Unix time of the cluster, as far as the gateway knows it."""
 
+    @property
+    @abstractmethod
+    def default_ttl_s(self) -> float:
+        """The default time to live of the bucket, 0 if it has none."""
+
+    @property
+    def lifts(self) -> bool:
+        """Whether the expiry of a key replaces the times to live of its members, because they have the default."""
+        return self.features.lifting and bool(self.default_ttl_s)
+
     @abstractmethod
     async def states(self, key: bytes, types: Sequence[str]) -> dict[str, Any]:
         """Return the values that a key has among some types, by type, in the order of `TYPES`. It reads them whole."""
@@ -157,6 +167,14 @@ class Keyspace(ABC):
         if await self.states(key, others(*known)):
             raise WrongType
 
+    async def check_type(self, type_tag: str, key: bytes) -> None:
+        """Raise `WrongType` if a key has a value, but no collection of this type."""
+        await self.size(type_tag, key)
+
+    async def take(self, key: bytes, *section: object) -> list[Any] | None:
+        """Remove the members of a `range` query and return them with their scores; None if that takes two steps."""
+        return None
+
     async def type_of(self, key: bytes) -> str | None:
         """Return the first type of a key, None if it has no value."""
         return "register" if await self.states(key, STRINGS[:1]) else next(iter(await self.types_of(key)), None)
@@ -193,7 +211,7 @@ class Keyspace(ABC):
         for some in chunks(names):
             found += await self.ask(type_tag, key, kind, *some)
         if all(one is None or one is False or one == [] for one in found):
-            await self.size(type_tag, key)
+            await self.check_type(type_tag, key)
         return Seen(found, guard_of(probe, Query((), kind, (*names,)), found) if len(names) <= MAX_ELEMENTS else None)
 
     def may_expire(self, fields: Entry) -> bool:

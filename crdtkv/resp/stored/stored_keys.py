@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import reduce
+from operator import or_
 from typing import Any, Final
 
 from crdtkv.causality.context import EMPTY, CausalContext
@@ -16,10 +18,10 @@ from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import Mutation
 from crdtkv.client.internal import scope_of
 from crdtkv.client.keys import each_key
-from crdtkv.crdt.cutoffs import SET_EXPIRY
+from crdtkv.crdt.cutoffs import LIFT, SET_EXPIRY
 from crdtkv.crdt.deltas import KEEP, SEQUENCE
 from crdtkv.crdt.entry import Entry, may_expire
-from crdtkv.crdt.guards import PLAIN, RUN, STATE, guard_of, run_of
+from crdtkv.crdt.guards import PLAIN, RUN, STATE, Terms, guard_of, guard_with, run_of, terms_in
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.sequences import STEPS_MAX
 from crdtkv.encoding import cbor
@@ -30,6 +32,7 @@ from crdtkv.resp.protocol.numbers import sum_of
 from crdtkv.resp.stored.atomic import APART_MS, atomically
 from crdtkv.resp.stored.contended import in_turn
 from crdtkv.resp.stored.draft import Draft, Snapshot
+from crdtkv.resp.stored.excerpts import Excerpts, Need
 from crdtkv.resp.stored.groups import Groups, Member
 from crdtkv.resp.stored.keyspace import (
     COLLECTIONS,
@@ -47,6 +50,7 @@ from crdtkv.resp.stored.keyspace import (
     others,
 )
 from crdtkv.resp.stored.precedence import with_leading_expiry
+from crdtkv.resp.stored.steps import renews
 from crdtkv.resp.stored.string_values import has_note, is_number, overwritten, stored_form, string_of
 from crdtkv.resp.stored.turns import Turns
 from crdtkv.resp.stored.values import shown_encoded
@@ -71,7 +75,7 @@ class StoredKeys(Keyspace):
         self.groups = Groups()
         self.clock = self._executor.host.cluster_clock
         self._told: TopologyReply | None = None
-        self._decider: str | None = None
+        self._options: dict[str, Any] = {}
 
     @property
     def features(self) -> Features:
@@ -86,10 +90,13 @@ class StoredKeys(Keyspace):
     @property
     def decider(self) -> str | None:
         """The `conditional_datacenter` of the bucket."""
-        if (told := self._executor.view.told) is not self._told:
-            options = (details_in(told).buckets or {}).get(self.scope.name, {}).get("options", {})
-            self._told, self._decider = told, options.get("conditional_datacenter")
-        return self._decider
+        decider: str | None = self._option("conditional_datacenter")
+        return decider
+
+    @property
+    def default_ttl_s(self) -> float:
+        """See `Keyspace`."""
+        return self._option("ttl_s") or 0
 
     @property
     def now_ms(self) -> int:
@@ -123,19 +130,34 @@ class StoredKeys(Keyspace):
         """See `Keyspace`. A key whose counter becomes a string meanwhile may show as a register instead."""
         return (await self._with_siblings(key, types))[1]
 
-    async def snapshot(self, key: bytes, has_all_types: bool) -> Snapshot:
-        """Read a key for a draft. Unless it `has_all_types`, a string is taken to be the only value."""
-        entries, found = await self._read(key, [*TYPES] if has_all_types else STRINGS)
-        register = entries.get("register")
-        siblings = await self._resolve(key, entries, found)
+    async def snapshot(self, key: bytes, has_all_types: bool, excerpts: Excerpts | None = None) -> Snapshot:
+        """Read a key for a draft, and fill in the `excerpts` of its collections.
+
+        Unless it `has_all_types`, a string is taken to be the only value, and so is the only type that is needed.
+        """
+        own = [tag for tag in COLLECTIONS if excerpts is not None and [*excerpts.needs] == [tag]]
+        entries, found = await self._read_parts(key, own, excerpts)
+        register, siblings = None, []
+        if found and excerpts is not None:
+            excerpts.only = own[0]
+        else:
+            more, found = await self._read(key, [*TYPES] if has_all_types else STRINGS)
+            entries, register = entries | more, more.get("register")
+            siblings = await self._resolve(key, entries, found)
         if not has_all_types and not found:
-            more, found = await self._read(key, others(*STRINGS))
+            more, found = await self._read_parts(key, others(*STRINGS, *own), excerpts)
             entries |= more
-        return self.no_snapshot()._replace(key=key, entries=entries, siblings=siblings, register=register)
+        first, times = next(iter(found), "register"), ()
+        if excerpts is not None and first in excerpts.results:
+            times = excerpts.results[first][2]
+        elif first != "register" and self.lifts:  # an entry does not show whether its expiry is the default
+            times = (await self.ask(first, key, "expiry"))[1:]
+        return self.no_snapshot()._replace(key=key, entries=entries, siblings=siblings, register=register, times=times)
 
     def no_snapshot(self) -> Snapshot:
         """Return the snapshot of a draft without a key."""
-        return Snapshot(b"", {}, [], self.now_ms, self.datacenter, self._executor.view.cluster_version)
+        version = self._executor.view.cluster_version
+        return Snapshot(b"", {}, [], self.now_ms, self.datacenter, version, default_ttl_s=self.default_ttl_s)
 
     async def types_of(self, key: bytes) -> list[str]:
         """See `Keyspace`."""
@@ -212,6 +234,8 @@ class StoredKeys(Keyspace):
         if key in self._turns:
             async with self._turns.of(key):
                 pass
+        if type_tag != "register" and self.lifts:
+            step, guard = _under_default_ttl(type_tag, step, guard, ttl_s)
         executor, identity, (operation, *arguments) = self._executor, self.scope.ref(type_tag, key).identity, step
         is_ending = (arguments[0][0] if operation == SEQUENCE and type_tag == "counter" else operation) in _ENDINGS
         level = self.level(type_tag) if is_ending else self.scope.level(None)
@@ -300,10 +324,15 @@ class StoredKeys(Keyspace):
             return total  # it has counted in any case
 
     async def atomically(
-        self, key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool = False, kind: object = None
+        self,
+        key: bytes,
+        change: Callable[[Draft], Awaitable[T]],
+        overwrites: bool = False,
+        kind: object = None,
+        is_partial: bool = False,
     ) -> T:
-        """See `Keyspace`."""
-        member = Member(key, kind, change)
+        """See `Keyspace` and `Member`."""
+        member = Member(key, kind, change, is_partial)
         with self.groups.offering(member):
             await atomically(self, member, overwrites)
         if member.error is not None:
@@ -315,7 +344,7 @@ class StoredKeys(Keyspace):
         """See `Keyspace`."""
         if self.decider is None:
             return await claim(self)
-        return await self.atomically(key, lambda draft: draft.exclusively(key, claim))
+        return await self.atomically(key, lambda draft: draft.exclusively(key, claim), kind="claim", is_partial=True)
 
     async def each(self, keys: Iterable[bytes], act: Callable[[bytes], Awaitable[T]]) -> dict[bytes, T]:
         """Run `act` for several keys at a time."""
@@ -328,6 +357,32 @@ class StoredKeys(Keyspace):
     async def in_turn(self, type_tag: str, key: bytes, kind: str, command: Callable[[Keyspace], Awaitable[T]]) -> T:
         """See `Keyspace`."""
         return await in_turn(self, type_tag, key, kind, command)
+
+    def _option(self, name: str) -> Any:
+        if (told := self._executor.view.told) is not self._told:
+            self._options = (details_in(told).buckets or {}).get(self.scope.name, {}).get("options", {})
+            self._told = told
+        return self._options.get(name)
+
+    async def _read_parts(
+        self, key: bytes, types: Sequence[str], excerpts: Excerpts | None
+    ) -> tuple[dict[str, bytes], dict[str, Any]]:
+        """Do as `_read` for types other than strings, but read only the excerpts that are needed."""
+
+        async def read(tag: str) -> tuple[dict[str, bytes], dict[str, Any]]:
+            if excerpts is not None and tag in COLLECTIONS and (query := excerpts.needs.get(tag, Need()).query):
+                result = await self.scope.ref(tag, key).query(query.kind, query.arguments, self.level(tag), None)
+                if result is not None:
+                    excerpts.results[tag] = result
+                    return {tag: result[0]}, {tag: None} if result[1] or self.shown(result[0]) is not None else {}
+            return await self._read(key, [tag])
+
+        if len(types) < 2:
+            return await read(types[0]) if types else ({}, {})
+        if excerpts is None:
+            return await self._read(key, types)
+        entries, found = zip(*await asyncio.gather(*map(read, types)), strict=True)
+        return reduce(or_, entries), reduce(or_, found)
 
     async def _read(self, key: bytes, types: Sequence[str]) -> tuple[dict[str, bytes], dict[str, Any]]:
         """Return the entries of a key, and their states that have a value.
@@ -451,6 +506,17 @@ class StoredKeys(Keyspace):
                 return reply  # another command has counted the increment, or overwritten it
             raise GuardFailed("the key has become a string")
         return reply
+
+
+def _under_default_ttl(type_tag: str, step: Step, guard: Guard, ttl_s: float | None) -> tuple[Step, Guard]:
+    """Return a write in such a form that the default time to live ends no part of a key whose expiry was set."""
+    if step == [SET_EXPIRY]:
+        return [SET_EXPIRY, LIFT] if type_tag in COLLECTIONS else step, guard
+    if step[0] == SEQUENCE and step[-1] == [SET_EXPIRY]:
+        return [*step[:-1], [SET_EXPIRY, LIFT]] if type_tag in COLLECTIONS else step, guard
+    if ttl_s is None and renews(step):
+        guard = guard_with((terms_in(guard) or Terms(guard))._replace(follows_key=True))
+    return step, guard
 
 
 def _is_only(counter: Any, made: MutateReply) -> bool:

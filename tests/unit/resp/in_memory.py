@@ -11,6 +11,7 @@ from crdtkv.client.core.conditional import ConditionalWrite, Decided
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.value_ref import BucketScope
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import guard_with, terms_in
 from crdtkv.encoding import cbor
 from crdtkv.errors import error_from_wire
 from crdtkv.features import features_of
@@ -40,7 +41,7 @@ class Gateway:
     def __init__(self, cluster=None, random=None, scripts=None):
         self.cluster, self._random = cluster or Cluster(config(limits={"entry_kib": 1024})), random
         self.default, self.observations = "LOCAL_QUORUM", Observations()
-        self.view = SimpleNamespace(name="eu", cluster_version=5, features=features_of(5), entry_bytes=2**20, told=None)
+        self.view = SimpleNamespace(name="eu", cluster_version=6, features=features_of(6), entry_bytes=2**20, told=None)
         self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
         self.cluster_clock = ClusterClock()
         self.cluster_clock.follow(lambda: self.cluster._now(f"{self.view.name}-1").wall_ms / 1000)
@@ -82,6 +83,8 @@ class Gateway:
     async def run(self, write):
         if not isinstance(write, ConditionalWrite):
             operation, arguments, guard, ttl_ms = write._mutation
+            if not self.takes_turns and (terms := terms_in(guard)):
+                guard = guard_with(terms._replace(wants_turn=False))
             return await self.mutate(write.identity, operation, arguments, guard, write.level, None, ttl_ms)
         await self._interfere(write._condition.operation != "get")
         condition, operation_id = write._condition, next(_operations).to_bytes(16, "big")

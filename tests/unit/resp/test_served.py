@@ -45,7 +45,7 @@ async def test_only_the_deciding_datacenter_grants_a_lock_in_a_hash(cluster):
         cluster.cut("eu", "us")
         for claim in (b"EVAL,LOCK,1,a", b"HSETNX,b,me,1", b"WATCH,c MULTI HSET,c,me,1 EXEC"):
             assert await last_reply(eu, claim) in ((":", b"1"), ("*", [(":", b"1")]))
-            assert b"conditional_datacenter (eu)" in (await last_reply(us, claim))[1]
+            assert b"eu cannot be reached" in (await last_reply(us, claim))[1]
         for plain in (b"HSET,d,f,1 EXPIRE,d,900", b"INCR,e EXPIRE,e,900"):
             assert await last_reply(us, b"MULTI %b EXEC" % plain) == ("*", 2 * [(":", b"1")])
         assert await last_reply(us, b"MULTI SET,f,1 EXEC") == ("*", [("+", b"OK")])

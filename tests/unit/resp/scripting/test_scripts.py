@@ -170,7 +170,7 @@ async def test_a_watched_transaction_is_applied_whole_or_not_at_all(redis, betwe
 
 
 async def test_a_watched_transaction_of_too_many_writes_applies_none(redis):
-    for line in ("WATCH k", "MULTI", *[f"ZINCRBY k {number} m" for number in range(STEPS_MAX)]):
+    for line in ("WATCH k", "MULTI", *STEPS_MAX // 2 * ["ZINCRBY k 1 m", "ZADD k 1 m"]):
         await redis(line)
     assert ((await redis("EXEC"))[0].endswith("nothing was applied"), await redis("EXISTS k")) == (True, [":0"])
 
@@ -202,3 +202,10 @@ async def test_scripts_and_watches_wait_for_the_cluster_version():
     redis = Gateway()
     redis.view.cluster_version, redis.view.features = 3, features_of(3)
     assert all("needs cluster version 4" in reply for [reply] in (await redis("EVAL return 0"), await redis("WATCH k")))
+
+
+async def test_scripts_that_fit_into_one_write_only_singly_run_as_a_batch(redis):
+    script = "for n = 1, 70 do redis.call('sadd', 'k', 'm') redis.call('srem', 'k', 'm') end return 1"
+    for words in (["MULTI"], *2 * [["EVAL", script, 1, "k"]]):
+        await redis(*words)
+    assert await redis("EXEC") == [":1", ":1"]

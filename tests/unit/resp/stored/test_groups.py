@@ -167,8 +167,9 @@ async def test_a_transaction_does_not_become_conditional_by_its_group(redis):
 @pytest.mark.parametrize("write", ["INCR k", "APPEND k x", "SADD k a"])
 async def test_later_commands_see_the_default_expiry_of_a_new_key(write):
     redis = Counting(Cluster(config(buckets={"default": {"ttl_s": 1000}})))
+    redis.keys._options = {"ttl_s": 1000}  # as the topology tells it
     answers = await redis.together(3 * [f"{write}; TTL k"])
-    assert [ttl for _, ttl in answers[1:]] == 2 * [":1000"]
+    assert [ttl for _, ttl in answers] == 3 * [":1000"]
 
 
 async def test_a_pop_whose_groups_keep_losing_runs_alone(redis, monkeypatch):
