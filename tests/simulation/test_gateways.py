@@ -1,0 +1,131 @@
+"""Simulated gateways pass their seeds, and keep each promise only with its mechanism in place."""
+
+import asyncio
+import contextlib
+import time
+from collections import Counter
+from random import Random
+
+import pytest
+
+from crdtkv.crdt.lifting import Lifting
+from crdtkv.node.conditional.guarded_writes import GuardedWrites
+from crdtkv.node.write import offers, turns
+from crdtkv.resp.stored.excerpts import PartialDraft
+from crdtkv.resp.stored.stored_keys import StoredKeys
+from crdtkv.sim.world.stored import InvariantViolated
+from tests.randomness import scaled
+
+from .gateway import applications, law
+from .gateway.applications import Applications, Promises
+from .gateway.runs import run_seed
+from .gateway.stage import staged
+from .planting import replaced
+from .recovery.machine import Machine
+
+pytestmark = [pytest.mark.interpreted, pytest.mark.long]
+DECIDED, EXPIRING = {"conditional_datacenter": "eu"}, {"ttl_s": applications.DEFAULT_TTL_S}
+#: By name: the bug, the use and the bucket that show it, the data center of the second gateway, and the invariant.
+BUGS = {
+    "excerpts are not guarded": ((PartialDraft, "guard", lambda *_: None), "transfer", {}, "eu", "one winner"),
+    "each data center decides": ((GuardedWrites, "forwards", lambda *_: False), "claim", DECIDED, "us", "one winner"),
+    "members keep the default": ((Lifting, "lifted", lambda _, state: state), "session", EXPIRING, "eu", "expiry"),
+    "later writes get the default": ((offers, "set_ones", lambda _: {}), "session", EXPIRING, "eu", "expiry"),
+}
+
+
+def stage_with(options, datacenters=1, nodes=1):
+    return staged(Machine(0), {"default": options}, datacenters, nodes)
+
+
+def test_a_seed_passes_and_always_gives_the_same_log():
+    first, second = run_seed(15), run_seed(15)
+    assert first.failure is None, str(first)
+    assert first.digest == second.digest
+
+
+@pytest.mark.parametrize("options", [{}, {"ttl_s": law.DEFAULT_TTL_S} | DECIDED], ids=["plain", "with options"])
+def test_commands_do_the_same_singly_in_a_transaction_and_in_a_script(options):
+    with stage_with(options) as stage:
+        redis = stage.gateway()()
+        for seed in range(scaled(9)):
+            stage.together(law.check_law(redis, Random(seed), seed))
+
+
+@pytest.mark.parametrize("is_planted", [True, False])
+@pytest.mark.parametrize("name", BUGS)
+def test_an_application_fails_only_with_a_planted_bug(name, is_planted):
+    bug, use, options, other, invariant = BUGS[name]
+    users, found = Applications(Random(0), "k", Promises(True, True, True, other == "eu", True), Counter()), None
+    with replaced(*bug) if is_planted else contextlib.nullcontext(), stage_with(options, len({"eu", other})) as stage:
+        connections = [stage.gateway(home)() for home in ("eu", other)]
+        try:
+            stage.together(*(users.work(redis, [use], 0.8) for redis in connections))
+            stage.machine.sleep(options.get("ttl_s", 0) + 0.5)
+            stage.together(users.check(connections[0]))
+        except InvariantViolated as violated:
+            found = violated.violations[0].invariant
+    assert found == (invariant if is_planted else None)
+
+
+@pytest.mark.parametrize("has_turns", [True, False])
+def test_a_slow_transaction_on_a_whole_busy_key_gets_its_turn(has_turns, monkeypatch):
+    async def slowly(*arguments, snapshot=StoredKeys.snapshot):
+        found = await snapshot(*arguments)
+        await asyncio.sleep(0.3)  # longer than a client waits for a silent node
+        return found
+
+    async def drain():
+        drained.extend((await one("SMEMBERS k", "DEL k", form="multi"))[0])
+
+    async def add():
+        for number in range(25):
+            await other(f"SADD k {number}")
+            if drained:
+                break
+            await asyncio.sleep(0.05)
+        return number + 1
+
+    monkeypatch.setattr(StoredKeys, "snapshot", slowly)
+    if not has_turns:
+        monkeypatch.setattr(turns.Turns, "delays", lambda *_: False)
+    with stage_with({}, nodes=3) as stage:
+        one, other, drained = stage.gateway()(), stage.gateway()(), []
+        stage.together(one("SADD k first"))
+        _, added = stage.together(drain(), add())
+        assert (added < 10) == has_turns
+        assert len(drained) + stage.together(one("SCARD k"))[0][0] == added + 1
+        assert not any(node.core.stats.counters.get("operations_retried") for node in stage.site.nodes.values())
+
+
+def test_a_turn_that_is_not_needed_ends_at_once():
+    with stage_with(DECIDED) as stage:
+        one, other = stage.gateway()(), stage.gateway()()
+        began_s = time.time()
+        assert sorted(stage.together(one("HSETNX k f 1"), other("HSETNX k f 2"))) == [[0], [1]]
+        stage.together(one("HSET k g 1"))
+        assert time.time() - began_s < turns.TURN_S / 2
+
+
+def test_the_first_replica_in_the_deciding_datacenter_serves_claims_although_the_streams_stand_still():
+    with stage_with(DECIDED, 2, 3) as stage:
+        eu, us = stage.gateway()(), stage.gateway("us")()
+        for stream in stage.site.nats.streams.values():
+            stream.refuses = True
+        for key in "abcd":
+            began_s = time.time()
+            stage.together(eu(f"HSETNX {key} f eu"), us(f"HSET {key} g us"))
+            assert stage.together(us(f"HSETNX {key} f us", f"HGET {key} f")) == [[0, "eu"]]
+            assert stage.together(us(f"HLEN {key}", f"HSET {key} h us", form="script")) == [[2, 1]]
+            assert stage.together(eu(f"HLEN {key}"), us(f"HLEN {key}")) == [[3], [3]]
+            assert time.time() - began_s < 2, "it has waited for anti-entropy"
+            entry = stage.machine.wait(eu._connection._database().keys.states(key.encode(), ["map"]))["map"]
+            assert len({dot.actor for dot in entry.dots()}) == 2
+
+
+def test_the_default_ttl_returns_with_a_new_life_of_a_key_but_not_with_a_new_name():
+    with stage_with({"ttl_s": 100}) as stage:
+        redis = stage.gateway()()
+        assert stage.together(redis("SADD a m", "PERSIST a", "RENAME a b", "TTL b")) == [[1, 1, "OK", -1]]
+        assert stage.together(redis("DEL b", "SADD b m", "TTL b", form="multi")) == [[1, 1, 100]]
+        assert stage.together(redis("TTL b")) == [[100]]
