@@ -69,6 +69,7 @@ class RoutedCall(Call):
 
     #: Whether the request goes to the first home replica of its key, whichever nodes the client prefers.
     prefers_first_replica: ClassVar[bool] = False
+    is_write: ClassVar[bool] = False
     deadline_s: float
     #: The number of coordinators that the client used at the first attempt.
     _coordinators: int
@@ -111,12 +112,20 @@ class RoutedCall(Call):
         try:
             if retries is None:
                 self._coordinators = routing.coordinators.number
-                self.view, link = routing.route(self.identity, self.level, prefers_first=first)
+                self.view, link = routing.route(self.identity, self.level, prefers_first=first, is_write=self.is_write)
             else:
                 skip = retries.skip(routing.views[0].factor_of(self.identity))
                 last = self.view if self.view not in retries.refused_by else None
                 self.view, link = routing.route(
-                    self.identity, self.level, skip, retries.refused_by, self.pinned, last, self._coordinators, first
+                    self.identity,
+                    self.level,
+                    skip,
+                    retries.refused_by,
+                    self.pinned,
+                    last,
+                    self._coordinators,
+                    first,
+                    self.is_write,
                 )
             self.send(link)
         except CrdtkvError as error:

@@ -1,5 +1,7 @@
 """`OperationCall`: what plain and conditional writes share: one id for all attempts, and an unknown outcome."""
 
+from typing import ClassVar
+
 from crdtkv.client.core.calls import Owner, RoutedCall
 from crdtkv.client.core.failures import LinkLost, NoAnswer
 from crdtkv.client.core.node_link import NodeLink
@@ -15,6 +17,7 @@ class OperationCall(RoutedCall):
 
     __slots__ = ("_link", "_observations", "_timeout", "operation_id")
 
+    is_write: ClassVar[bool] = True
     _link: NodeLink
 
     def __init__(

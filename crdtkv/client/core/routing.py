@@ -8,7 +8,7 @@ it, else to the next data center of the list. It also goes to the next one if al
 center, the topology is requested again.
 
 Replicas that report missing writes (`wire.staleness`) come after the current ones. That holds for writes too, so that
-a client reads where it has written.
+a client reads where it has written, except for those that must meet at one node: other clients may not have the report.
 
 The first choice for each partition of the first data center is cached until a link or a ring changes, or a breaker
 opens. While one is cached, requests go to that data center.
@@ -94,6 +94,7 @@ class Routing:
         last: DatacenterView | None = None,
         coordinators: int = 0,
         prefers_first: bool = False,
+        is_write: bool = False,
     ) -> tuple[DatacenterView, NodeLink]:
         """Return the data center and the link for a request; `skip` nodes are skipped if a data center has more.
 
@@ -117,13 +118,13 @@ class Routing:
             homes = view.homes(partition)
             if not is_ordered:
                 homes = self.coordinators.order(partition, homes, coordinators or self.coordinators.number)
-            if view.has_reports:
+            if view.has_reports and not (is_ordered and is_write):
                 current = view.current_among(homes, partition, identity)
                 homes = current + [link for link in homes if link not in current]
             found = _after(view.candidates(homes), skip) or _after(view.suspected, 0)
             if found is not None:
                 self._note(view)
-                varies = bool(self.breakers) or (is_ordered and view.has_reports and bool(view.narrow))
+                varies = bool(self.breakers) or (is_ordered and view.has_reports)
                 if is_first_choice and view is self.views[0] and found.is_responsive and not varies:
                     self._first_choices[place] = view, found
                 return view, found

@@ -107,6 +107,7 @@ def test_watches_and_reads_move_to_a_current_replica(world, fault):
     world.settle(7)
     assert (world.followed != world.first, world.has_heard, world.warnings) == (True, True, [])
     assert world.client.routing.route(KEY, ONE, prefers_first=True)[1].node == world.followed
+    assert world.client.routing.route(KEY, ONE, prefers_first=True, is_write=True)[1].node == world.first
     world._send(world.second, USER, [SpreadReads(KEY, 10_000)])
     assert all(isinstance(world.call(Read(KEY, ONE, 1.0)), bytes) for _ in range(4))
 
