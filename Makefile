@@ -81,6 +81,7 @@ night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NI
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
 	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
 	  '$(PYTEST) -n2 tests/simulation/test_recovery.py' '$(BIN)/python -m tests.simulation.recovery --runs 300' \
+	  '$(BIN)/python -m tests.simulation.gateway --runs 200' \
 	  $(foreach stage,models services upgrade long,'env -u CRDTKV_NIGHT .ci/run tools $(stage)') \
 	  'env -u CRDTKV_NIGHT .ci/run tools containers compiled'
 
