@@ -34,7 +34,7 @@ class RestoreProgress:
     """The progress of one restore. `what` identifies its copies and selection, and `tell` takes notes for the user."""
 
     def __init__(self, directory: Path, what: object, tell: Callable[[str], None], resumes: bool = True) -> None:
-        self._path = directory / f"{_fingerprint(what)}.json"
+        self._path = directory / f"{fingerprint(what)}.json"
         self._tell = tell
         self._resumes = resumes
         self._target = ""
@@ -51,7 +51,7 @@ class RestoreProgress:
 
     def begin(self, topologies: Iterable[Topology], placements: object) -> bytes:
         """Return the storage key from which to restore into the data centers with these documents."""
-        self._target = _fingerprint([sorted(topology.to_json() for topology in topologies), placements])
+        self._target = fingerprint([sorted(topology.to_json() for topology in topologies), placements])
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             noted = json.loads(self._path.read_text(encoding="utf-8"))
             if self._resumes and noted["target"] == self._target:
@@ -112,5 +112,6 @@ class RestoreProgress:
             self._path.unlink()
 
 
-def _fingerprint(document: object) -> str:
+def fingerprint(document: object) -> str:
+    """Return a file name that stands for plain data."""
     return hashlib.sha256(json.dumps(document, sort_keys=True, default=repr).encode()).hexdigest()[:32]

@@ -61,15 +61,22 @@ class Undelete:
     """One run. `by_type` counts the outcomes of each type, and `examples` has the first keys of each outcome.
 
     `tell` gets a line for each key that may differ from what was asked. After cancellation some keys may be partly
-    written; a new run completes or lists them.
+    written; a new run completes or lists them. `tell_next` gets a line before each write that it could not judge again.
     """
 
     def __init__(
-        self, target: Target, tally: Tally, tell: Callable[[str], None], is_dry: bool, overwrites: bool = False
+        self,
+        target: Target,
+        tally: Tally,
+        tell: Callable[[str], None],
+        is_dry: bool,
+        overwrites: bool = False,
+        tell_next: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._target = target
         self._tally = tally
         self._tell = tell
+        self._tell_next = tell_next
         self._is_dry = is_dry
         self._overwrites = overwrites
         self._retries = Retries()
@@ -158,6 +165,8 @@ class Undelete:
         if self._is_dry:
             result.outcome = _outcome(result.key, now.content, wanted)
             return True
+        if result.doubt:
+            self._tell_next(f"uncertain: {result.key!r}: undone, but may have changed outside the period")
         writes = writes_for(now.ref, now.entry, now.content, wanted)
         commit = GuardedCommit(now.ref, now.entry, writes, now.decider, insists)
         may_be_applied = True

@@ -1,6 +1,7 @@
 """`backup restore` brings back the buckets of a backup, then merges its keys into them; `backup abandon` gives up."""
 
 import asyncio
+import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -13,6 +14,7 @@ from crdtkv.admin.findings import answering
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.leftovers import leftovers_in
+from crdtkv.backup.listed_keys import ListedKeys
 from crdtkv.backup.outdated import Outdated, horizon_in, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
@@ -106,11 +108,16 @@ def restore(
         copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
         task = [copies, sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])]
         noted = RestoreProgress(state_directory(), task, complain, not restart)
-        with progress_bar("restoring") as progress:
+        listed = ListedKeys(state_directory(), cluster, ["restore", sorted(selected), prefix], complain)
+        listed.repeat()
+        sets_aside, doubts = partial(_set_aside, listed.add), partial(_doubt, listed.add)
+        with contextlib.closing(listed), progress_bar("restoring") as progress:
             tally = Tally(progress)
 
             async def restore_keys(clients: dict[str, Client]) -> int:
-                work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since, _doubt)
+                work = Restore(
+                    clients, placements, tally, cluster.repair.max_mib_per_s, merge, sets_aside, since, doubts
+                )
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
                 is_older = any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
@@ -147,6 +154,7 @@ def restore(
     elif tally.counts["superseded"]:
         complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
     exit_on_failures(tally)
+    listed.forget()
 
 
 def abandon(
@@ -176,12 +184,12 @@ def abandon(
         raise typer.Exit(EXIT_NO)
 
 
-def _list(key: Key) -> None:
-    complain(f"set aside: {key!r}")
+def _set_aside(tell: Callable[[str], None], key: Key) -> None:
+    tell(f"set aside: {key!r}")
 
 
-def _doubt(key: Key, reason: str) -> None:
-    complain(f"uncertain: {key!r}: {reason}")
+def _doubt(tell: Callable[[str], None], key: Key, reason: str) -> None:
+    tell(f"uncertain: {key!r}: {reason}")
 
 
 async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[str]:
@@ -234,7 +242,8 @@ async def _list_leftovers(
 ) -> None:
     complain(f"looking for keys from before the backup that it lacks, in {', '.join(horizons_ms)}")
     async for key in leftovers_in(clients, placements, horizons_ms, prefix, backup.read(horizons_ms, prefix)):
-        _doubt(key, f"not in the backup, so it is newer or was deleted before {shown_time(horizons_ms[key.bucket])}")
+        horizon = shown_time(horizons_ms[key.bucket])
+        _doubt(complain, key, f"not in the backup, so it is newer or was deleted before {horizon}")
 
 
 def _show_dry_run(outdated: dict[str, Outdated], json_output: bool) -> None:

@@ -298,8 +298,7 @@ class Story:
             done = oracle.run("restore", *source, *selected, **self._interruption())
             if done.code not in (0, 2):
                 self._accept_losses()
-                listed, done = done.output["stderr"], oracle.run("restore", *source, *selected)
-                done.output["stderr"] += listed
+                done = oracle.run("restore", *source, *selected)
             if not done.code:
                 done.output["stderr"] += earlier
                 what = " ".join(["restore", *source]).replace(backup.name, "NAME")

@@ -41,10 +41,12 @@ class Operator:
         return [(key, Entry.from_bytes(one.encoded)) for key, one in held]
 
     async def undo(self, method, *arguments, is_dry=False, overwrites=False):
-        tally, self.lines = Tally(), []
+        tally, self.lines, self.for_next = Tally(), [], []
         target = Target(self.clients, await self.kv.describe_bucket("default"))
         await target.probe(b"")
-        await getattr(Undelete(target, tally, self.lines.append, is_dry, overwrites), method)(*arguments)
+        await getattr(Undelete(target, tally, self.lines.append, is_dry, overwrites, self.for_next.append), method)(
+            *arguments
+        )
         assert not tally.failures
         self.lines.sort()
         return {outcome: count for outcome, count in tally.counts.items() if count}
@@ -231,6 +233,7 @@ async def test_what_comes_back_is_listed_if_a_later_remove_may_have_named_it(kv,
     assert operator.lines == [
         "uncertain: default/set/revoked: member 'admin': brought back, but may have been removed again"
     ]
+    assert operator.for_next == ["uncertain: default/set/revoked: undone, but may have changed outside the period"]
 
 
 async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
