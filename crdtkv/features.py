@@ -102,7 +102,7 @@ class Features:
         #: Nodes report when writes do not reach them (`wire.staleness`).
         self.staleness = version >= 6
         #: Nodes answer the query `excerpt`, heed the `Terms` of a guard, lift the times to live of members
-        #: (`crdt.lifting`), and increment several scores in one operation.
+        #: (`cutoffs.LIFT`), and increment several scores in one operation.
         self.excerpts = self.guard_terms = self.lifting = self.several_increments = version >= 6
 
 

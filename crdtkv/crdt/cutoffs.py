@@ -23,7 +23,7 @@ from crdtkv.errors import InvalidRequest
 
 #: Sets the cutoff of a key to the operation's time to live; without one, the key no longer expires.
 SET_EXPIRY: Final = "set_expiry"
-#: As its argument: members and fields also lose their own times to live (`lifting`).
+#: As its argument: members and fields also lose their own times to live.
 LIFT: Final = "lift"
 #: A node's own operation after a merge: a cutoff that has not passed covers the concurrent writes that have arrived,
 #: or is removed if a concurrent operation has emptied the key.

@@ -36,7 +36,6 @@ from crdtkv.crdt.cutoffs import (
     set_ones,
 )
 from crdtkv.crdt.expiries import NEVER, Expiries, end_of, expired_by, expiries_of, joined_expiries, with_cutoff
-from crdtkv.crdt.lifting import Lifting
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.errors import InvalidRequest
@@ -216,18 +215,18 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
 
 
 def _lifting(stored: Timed, operation: Operation) -> Timed:
-    """Carry out `set_expiry lift` on a collection."""
-    first, expiring = operation.event.dot, frozenset(stored.expiries)
-    visible: Any = stored.visible(operation.now)
-    before, lifting = visible.only(sorted(visible.containing(expiring))), Lifting(expiring, first)
-    state = lifting.lifted(before)
-    event = operation.event.under(lifting.next.counter)
-    plain = Operation(SET_EXPIRY, [], event, operation.seen, operation.expires_at, operation.now)
-    if lifting.next == first:
-        return _renewal(stored, plain)
-    new = [Dot(first.actor, counter) for counter in range(first.counter, lifting.next.counter)]
-    delta = Timed(state, CausalContext(cloud=[*before.dots(), *new]), expiries_of(state, stored.expiries), NO_CUTOFFS)
-    return delta.merge(_renewal(stored.merge(delta), plain))
+    """Carry out `set_expiry lift` on a collection: repeat the live values that expire, without their expiries.
+
+    They keep their dots, so no increment counts twice, and a concurrent removal wins.
+    """
+    now = operation.now
+    renewal = _renewal(stored, Operation(SET_EXPIRY, [], operation.event, operation.seen, operation.expires_at, now))
+    if not renewal.cutoffs or not stored.expiries:
+        return renewal
+    whole: Any = renewal.state if stored.is_past(now) else stored.state
+    state = whole.only(whole.containing({dot for dot, at in stored.expiries.items() if at > now}))
+    expired = {dot: at for dot, at in expiries_of(state, stored.expiries).items() if at <= now}
+    return Timed(state, CausalContext(cloud=state.dots()), expired, NO_CUTOFFS).merge(renewal)
 
 
 def _pruned(stored: Timed, operation: Operation) -> Timed:

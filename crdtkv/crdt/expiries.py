@@ -112,7 +112,7 @@ def joined_expiries(
 ) -> Expiries:
     """Return the expiries of the join of two states; `mine` and `theirs` are their contexts.
 
-    A dot of a single value that one side holds without an expiry has none: `set_expiry` has removed it there.
+    A dot that one side holds without an expiry has none: `set_expiry` has removed it there.
     """
     if not of_one and not of_other:
         return NEVER
@@ -120,21 +120,26 @@ def joined_expiries(
         told = one.dots_of_delta(other, theirs)
         if told is not None:
             keys = [*other.parts, *one.containing({dot for dot in told if dot in mine})]
-            return _after_delta(one, of_one, joined, of_other, keys)
-    expiries = {**_plain(of_one), **_plain(of_other)}
-    if not isinstance(joined, Parts):
-        for state, known in ((one, of_one), (other, of_other)):
-            for dot in state.dots():
-                if dot not in known:
-                    expiries.pop(dot, None)
-    return expiries_of(joined, expiries)
+            return _after_delta(one, of_one, joined, other, of_other, keys)
+    of_one, of_other = _plain(of_one), _plain(of_other)
+    expiries = expiries_of(joined, {**of_one, **of_other})
+    lifted = _lifted_in(one, of_one, mine, expiries) | _lifted_in(other, of_other, theirs, expiries)
+    return {dot: at for dot, at in expiries.items() if dot not in lifted} if lifted else expiries
 
 
-def _after_delta(before: Any, known: Expiries, after: Any, added: Expiries, keys: list[Any]) -> Expiries:
+def _lifted_in(state: CausalState, own: Expiries, context: CausalContext, expiries: Expiries) -> set[Dot]:
+    """Return the dots of `expiries` that a state holds without an expiry of its `own`."""
+    dots = {dot for dot in expiries if dot not in own and dot in context}
+    return dots.intersection(state.dots()) if dots else dots
+
+
+def _after_delta(before: Any, known: Expiries, after: Any, delta: Any, added: Expiries, keys: list[Any]) -> Expiries:
     """Return the expiries of a large state after a delta that has changed at most the parts of these keys."""
     old, new = before.only(keys), after.only(keys)
-    dots = {*old.dots(), *added}.difference(new.dots())
-    changes: dict[Dot, HybridTimestamp | None] = {**added, **dict.fromkeys(dots - after.held_of(dots))}
+    held = {*old.dots()}
+    dots = held.union(added).difference(new.dots())
+    lifted = {dot for dot in delta.dots() if dot in held and (dot in known) != (dot in added)}
+    changes: dict[Dot, HybridTimestamp | None] = {**added, **dict.fromkeys(lifted | (dots - after.held_of(dots)))}
     expiries = (known if isinstance(known, PartChunks) else PartChunks.of(known, {})).changed(changes)
     if before.lasting is not None and before.lasting.expiries is known:
         whole, less, more = before.lasting, lasting_of(old, known), lasting_of(new, expiries)

@@ -6,6 +6,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+FULL_DISK = "has a full disk"
+
 
 class Staleness(NamedTuple):
     """Why the sender may lack writes. It replaces the sender's last notice, and ends with the link.

@@ -78,7 +78,8 @@ class LocalCopy:
     def write_drops_renewable(self, key: PlacedKey) -> bool:
         """Return whether a write would remove expired contents that another replica may have renewed."""
         entry = self.entry(key)[0]
-        return entry is not None and write_drops_renewable(entry, self._replica.expiry_now)
+        lifts = self._cluster.lifts(key.storage_key)
+        return entry is not None and write_drops_renewable(entry, self._replica.expiry_now, lifts)
 
     def check_arguments(self, operation: str, arguments: list[object]) -> None:
         """Check the size of an operation's arguments.

@@ -24,7 +24,7 @@ from crdtkv.ring.shards import EVERYWHERE, Layout, Placement, Shards, is_undecla
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import FILLING, PeerDatacenter, PeerNode, Topology
 from crdtkv.wire.compat.attempts import ring_label
-from crdtkv.wire.staleness import CURRENT, Staleness
+from crdtkv.wire.staleness import CURRENT, FULL_DISK, Staleness
 
 
 class Replicas(NamedTuple):
@@ -133,6 +133,10 @@ class ShardMap:
         self._use(ring)
         self._forget_replicas()
         self._find_peers()
+
+    def lifts(self, storage_key: bytes) -> bool:
+        """Return whether gateways may renew the members of a key, because its bucket has a default time to live."""
+        return bool(self.ttls_ms) and self.features.lifting and bucket_in(storage_key) in self.ttls_ms
 
     def use_buckets(
         self,
@@ -504,6 +508,10 @@ class ClusterView(ShardMap):
     def stale_among(self, replicas: Sequence[str]) -> set[str]:
         """Return those replicas of a shard that have reported that they miss its writes."""
         return {name for name in replicas if self._staleness.get(name, CURRENT).reason(replicas)}
+
+    def is_full(self, node: str) -> bool:
+        """Return whether a node has reported a full disk."""
+        return self._staleness.get(node, CURRENT).problem == FULL_DISK
 
     def current_instead(self, shard: int) -> list[str]:
         """Return the live replicas of a shard that are current, if this node is a stale one."""

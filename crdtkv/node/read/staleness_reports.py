@@ -20,7 +20,7 @@ from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.replica.stored_entries import StoredEntries
-from crdtkv.wire.staleness import CURRENT, Staleness
+from crdtkv.wire.staleness import CURRENT, FULL_DISK, Staleness
 
 LOOK_EVERY_S: Final = 0.25
 #: The age at which a hint is overdue.
@@ -109,7 +109,7 @@ class StalenessReports(Scheduled):
         if self._cluster.is_sole:
             return ""
         if not self._entries.has_disk_space:
-            return "has a full disk"
+            return FULL_DISK
         if not self._cluster.counts or any(report.is_owed for report, _ in self._heard.values()):
             return "has yet to catch up on writes that it missed"
         return ""

@@ -1,6 +1,8 @@
 """After `set_expiry lift`, members show the same, and end only with their key."""
 
+from functools import reduce
 from itertools import permutations
+from random import Random
 
 import pytest
 
@@ -8,6 +10,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.cutoffs import LIFT, SET_EXPIRY
 from crdtkv.crdt.entry import Entry
+from tests.randomness import scaled
 
 
 def after(entry, actor, now, expires_at, operation, *arguments):
@@ -37,10 +40,11 @@ def test_an_expired_key_stays_expired():
     assert lifted(entry, "a").state_at(50).is_empty
 
 
-def test_increments_count_once_if_both_of_their_nodes_lift_them():
+@pytest.mark.parametrize("actors", ["ab", "cd"])
+def test_increments_count_once_whichever_nodes_lift_them(actors):
     entry = after(Entry.empty("board"), "a", 1, 100, "set", b"m", 1000)
     entry = after(after(entry, "a", 2, 100, "increment", b"m", 1, b"m", 2), "b", 3, 100, "increment", b"m", 10)
-    sides = [after(lifted(entry, actor), actor, 60, None, "increment", b"m", 100) for actor in "ab"]
+    sides = [after(lifted(entry, actor), actor, 60, None, "increment", b"m", 100) for actor in actors]
     [merged] = {one.merge(two).merge(three) for one, two, three in permutations([entry, *sides])}
     assert merged.state_at(999).score_of(b"m") == 1213
 
@@ -50,3 +54,46 @@ def test_a_lifted_field_stays_older_than_a_concurrent_put():
     merged = lifted(entry, "a").merge(after(entry, "b", 2, None, "update", ["register", b"f"], "put", b"new"))
     [field] = merged.state_at(999).fields.values()
     assert max(field.versions, key=lambda one: one.timestamp).value == b"new"
+
+
+WRITES = {
+    "set": lambda name: [("add", name), ("remove", name)],
+    "board": lambda name: [("increment", name, 1), ("set", name, 7), ("remove", name)],
+    "map": lambda name: [
+        ("update", ["counter", name], "increment", 1),
+        ("update", ["register", name], "put", b"v"),
+        ("update", [], "remove", name),
+    ],
+}
+
+
+@pytest.mark.parametrize("type_tag", WRITES)
+def test_a_concurrent_removal_wins(type_tag):
+    *writes, removal = WRITES[type_tag](b"m")
+    entry = reduce(lambda entry, write: after(entry, "a", 1, 100, *write), writes, Entry.empty(type_tag))
+    for step in (removal, ["delete"]):
+        assert lifted(entry, "a").merge(after(entry, "b", 50, None, *step)).is_tombstone
+
+
+@pytest.mark.parametrize("size", [2, 70])
+@pytest.mark.parametrize("type_tag", WRITES)
+def test_a_lift_changes_no_value_and_replicas_converge(type_tag, size):
+    first = Entry.empty(type_tag)
+    for number in range(size):
+        first = after(first, "a", 1, 100, *WRITES[type_tag](b"%d" % number)[0])
+    for random in map(Random, range(scaled(12))):
+        held = dict.fromkeys("abc", first)
+        for now in range(2, 22):
+            actor, other = random.sample("abc", 2)
+            entry, end, draw = held[actor], now + random.choice((2, 5, 100)), random.random()
+            if draw < 0.3:
+                held[actor] = entry.merge(held[other])
+            elif draw < 0.5:
+                held[actor] = after(entry, actor, now, end, SET_EXPIRY, LIFT)
+                shown = entry.state_at(now)
+                assert shown.is_empty or held[actor].state_at(end - 1).to_wire() == shown.to_wire()
+                assert held[actor].merge(entry) == entry.merge(held[actor]) == held[actor]
+            else:
+                write = random.choice(WRITES[type_tag](b"%d" % random.randrange(3)))
+                held[actor] = after(entry, actor, now, end, *write)
+        assert len({reduce(Entry.merge, order) for order in permutations(held.values())}) == 1

@@ -1,8 +1,9 @@
 """`ExpiredTraces`: turns the expired slots and `lww` versions of this node into traces, which `Pruning` removes.
 
 That is final, so the time to live must have really passed (`replica.expiry_windows`), and by the wall clock a
-margin ago, so that no reader sees a difference. No other node is asked: only its own actor can renew a slot, and
-nothing renews a version of a field.
+margin ago, so that no reader sees a difference. Another node can renew such a write only in a bucket with a default
+time to live (`cutoffs.LIFT`). There, all replicas must also have been compared, unless the entry is half full: an
+unreachable replica must not make it refuse writes.
 """
 
 from crdtkv.causality.dot import Dot
@@ -25,6 +26,8 @@ class ExpiredTraces(Rule):
 
     def is_ready(self, item: Item) -> bool:
         """See `Rule.is_ready`."""
+        if self._cluster.lifts(item.storage_key):
+            return self._upkeep.is_final(item.storage_key, item.at_ms, window_in(item).ends_ms)
         return self._upkeep.has_expired(item.at_ms, window_in(item).ends_ms)
 
     def look(self, storage_key: bytes, entry: Entry, items: list[Item]) -> None:
@@ -32,10 +35,14 @@ class ExpiredTraces(Rule):
         actor = self._replica.write_actor.name_for(storage_key, entry.context)
         writes = expiring_writes(entry, actor)
         dots: list[Dot] = []
+        is_half_full = 2 * entry.size > self._replica.limits.entry_bytes_max
         for item in items:
-            if self.is_ready(item):
-                window = window_in(item)
-                dots += [dot for dot, expires_at in writes.items() if self._windows.covers(window, dot, expires_at)]
+            window = window_in(item)
+            if not self._upkeep.has_expired(item.at_ms, window.ends_ms):
+                continue
+            ended = [dot for dot, expires_at in writes.items() if self._windows.covers(window, dot, expires_at)]
+            if not ended or is_half_full or self.is_ready(item):
+                dots += ended
                 self.queue.remove(item)
         self._upkeep.void(storage_key, dots)
         after = self._replica.entries.get(storage_key)
