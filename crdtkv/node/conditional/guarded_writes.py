@@ -19,6 +19,7 @@ from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester
+from crdtkv.node.replica.entry_limits import only_removes
 from crdtkv.node.requests.router import RequestRouter, deadline_of
 from crdtkv.node.write.turns import Turns
 from crdtkv.quorum.level import majority
@@ -63,7 +64,7 @@ class GuardedWrites:
             raise StaleReplica("a write for the deciding data center cannot be tentative: retry")
         self._router.check_load()
         self._router.hold_entry(requester, key)
-        self._fetching.check_majority(key)
+        self._fetching.check_storable(key, self._local, request.operation, request.arguments)
         answered = partial(self._answered, requester, request, key, terms)
         deadline_s = deadline_of(requester, request.timeout_ms)
         self._remote.forward_to(decider, requester, request, key.shard, deadline_s, answered)
@@ -75,6 +76,8 @@ class GuardedWrites:
         if requester.peer not in cluster.peer_of or not cluster.takes_requests(key.shard):
             return False
         voters = voters_of(cluster, cluster.replica_set(key.shard))
+        if not only_removes(request.operation, request.arguments):  # clients here also go on to the next replica
+            voters = [name for name in voters if not cluster.is_full(name)]
         if not voters or voters[0] == cluster.node:
             return False
         self._router.check_load()

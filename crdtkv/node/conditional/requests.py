@@ -67,15 +67,17 @@ class Fetching:
         self._bus = bus
         self._applier = applier
 
-    def check_majority(self, key: PlacedKey) -> None:
+    def check_storable(self, key: PlacedKey, local: LocalCopy, operation: str, arguments: list[object]) -> None:
         """Check that a put of a key could be acknowledged here, before it is forwarded.
 
         Otherwise each attempt would be applied and yet time out, and a lock would be taken for nobody.
 
         Raises:
             Unavailable: this data center serves the key, and too few of its replicas are alive.
+            InsufficientStorage: it does, and this node's disk is full. The client then tries another one.
         """
         if self._cluster.takes_requests(key.shard):
+            local.check_disk_space(operation, arguments)
             homes = self._cluster.homes(key.shard)
             if (error := lack_of_majority(homes, voters_of(self._cluster, homes))) is not None:
                 raise error
@@ -240,7 +242,7 @@ class ConditionalRequests:
         deadline_s = deadline_of(requester, request.timeout_ms)
         if (decider := remote_decider(cluster, peer, key)) is not None:
             if request.operation in (PUT, SET_EXPIRY):  # a delete may free a lock, and is worth an unknown outcome
-                self._fetching.check_majority(key)
+                self._fetching.check_storable(key, self._local, request.operation, [])
             answered = partial(self._fetching.answered, decider, requester, request, deadline_s)
             self._remote.forward_to(decider, requester, request, key.shard, deadline_s, answered)
             return
