@@ -2,14 +2,16 @@
 
 import asyncio
 import contextlib
+import itertools
 import time
 from collections import Counter
 from random import Random
 
 import pytest
 
-from crdtkv.crdt.lifting import Lifting
+from crdtkv.crdt import deltas
 from crdtkv.node.conditional.guarded_writes import GuardedWrites
+from crdtkv.node.kernel.events import DiskSpace
 from crdtkv.node.write import offers, turns
 from crdtkv.resp.stored.excerpts import PartialDraft
 from crdtkv.resp.stored.stored_keys import StoredKeys
@@ -19,17 +21,24 @@ from tests.randomness import scaled
 from .gateway import applications, law
 from .gateway.applications import Applications, Promises
 from .gateway.runs import run_seed
-from .gateway.stage import staged
+from .gateway.stage import FORMS, staged
 from .planting import replaced
 from .recovery.machine import Machine
 
 pytestmark = [pytest.mark.interpreted, pytest.mark.long]
 DECIDED, EXPIRING = {"conditional_datacenter": "eu"}, {"ttl_s": applications.DEFAULT_TTL_S}
+
+
+def only_renewing(stored, operation):
+    operation.arguments = []
+    return deltas.delta_of(stored, operation)
+
+
 #: By name: the bug, the use and the bucket that show it, the data center of the second gateway, and the invariant.
 BUGS = {
     "excerpts are not guarded": ((PartialDraft, "guard", lambda *_: None), "transfer", {}, "eu", "one winner"),
     "each data center decides": ((GuardedWrites, "forwards", lambda *_: False), "claim", DECIDED, "us", "one winner"),
-    "members keep the default": ((Lifting, "lifted", lambda _, state: state), "session", EXPIRING, "eu", "expiry"),
+    "members keep the default": ((deltas, "_lifting", only_renewing), "session", EXPIRING, "eu", "expiry"),
     "later writes get the default": ((offers, "set_ones", lambda _: {}), "session", EXPIRING, "eu", "expiry"),
 }
 
@@ -49,7 +58,7 @@ def test_commands_do_the_same_singly_in_a_transaction_and_in_a_script(options):
     with stage_with(options) as stage:
         redis = stage.gateway()()
         for seed in range(scaled(9)):
-            stage.together(law.check_law(redis, Random(seed), seed))
+            stage.together(law.check_law(redis, Random(seed), seed, "ttl_s" in options))
 
 
 @pytest.mark.parametrize("is_planted", [True, False])
@@ -123,9 +132,38 @@ def test_the_first_replica_in_the_deciding_datacenter_serves_claims_although_the
             assert len({dot.actor for dot in entry.dots()}) == 2
 
 
+@pytest.mark.parametrize("options", [DECIDED, {"datacenters": ["eu"]}], ids=["decided", "placed"])
+def test_claims_from_another_datacenter_have_one_winner_whichever_disk_is_full(options):
+    with stage_with(options, 2, 3) as stage:
+        eu, us = stage.gateway()(), stage.gateway("us")()
+        for name, node in stage.site.nodes.items():
+            node.put(DiskSpace(False))
+            stage.machine.sleep(1.5)
+            assert stage.together(us(f"HSETNX k {name} us", f"HGET k {name}")) == [[1, "us"]]
+            assert sorted(stage.together(eu(f"HSETNX k {name}+ eu"), us(f"HSETNX k {name}+ us"))) == [[0], [1]]
+            assert stage.together(us(f"SET lock {name} NX EX 1")) == [["OK"]]
+            node.put(DiskSpace(True))
+
+
 def test_the_default_ttl_returns_with_a_new_life_of_a_key_but_not_with_a_new_name():
     with stage_with({"ttl_s": 100}) as stage:
         redis = stage.gateway()()
         assert stage.together(redis("SADD a m", "PERSIST a", "RENAME a b", "TTL b")) == [[1, 1, "OK", -1]]
         assert stage.together(redis("DEL b", "SADD b m", "TTL b", form="multi")) == [[1, 1, 100]]
         assert stage.together(redis("TTL b")) == [[100]]
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_expire_nx_replaces_the_default_ttl_once(form):
+    with stage_with({"ttl_s": 100}) as stage:
+        redis = stage.gateway()()
+        for write, window in itertools.product([*applications.PARTS][:-1], (60, 100, 200)):
+            key = f"{write.split()[0]}{window}"
+            for is_set, left in ((1, window), (0, window - 1)):
+                [replies] = stage.together(redis(write.format(key, "m"), f"EXPIRE {key} {window} NX", form=form))
+                assert [replies[1], *stage.together(redis(f"TTL {key}"))[0]] == [is_set, left], key
+                stage.machine.sleep(is_set)
+        stage.together(redis("SET text v EX 100", "SADD earlier m"))
+        stage.together(redis._connection._database().keys.bucket.set("longer").add("m", ttl=500))
+        for key, is_set in {"text": 0, "earlier": 1, "longer": 0}.items():
+            assert stage.together(redis(f"EXPIRE {key} 5 NX", form=form)) == [[is_set]], key

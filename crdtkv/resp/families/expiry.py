@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from crdtkv.causality.hybrid_clock import UNCERTAINTY_MS
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.errors import GuardFailed, InvalidRequest
@@ -50,7 +51,7 @@ class Expiry:
             return 0
         guard: Guard = IS_THERE
         if flags:
-            end, guard = await self._end(unit, types[0], key)
+            end, guard = await self._end(unit, types[0], key, ignores_default=b"NX" in flags)
             if not _allows(flags, end, number, UNITS[unit][1]):
                 return 0
         exists = await expire(self._keyspace, key, types, _ttl_s(self._keyspace, unit, number), guard)
@@ -77,15 +78,18 @@ class Expiry:
             raise GuardFailed("the value has ended since it was read")
         return -2 if type_tag is None else -1
 
-    async def _end(self, unit: bytes, type_tag: str, key: bytes) -> Seen:
+    async def _end(self, unit: bytes, type_tag: str, key: bytes, ignores_default: bool = False) -> Seen:
         """Read when a value expires, in a unit; None if it never does or does not exist."""
-        (now_ms, end_ms, _), guard = await self._keyspace.expiry(type_tag, key)
+        (now_ms, end_ms, cutoff_ms), guard = await self._keyspace.expiry(type_tag, key)
         if end_ms is None:
+            return Seen(None, guard)
+        left_ms = end_ms - (now_ms or self._keyspace.now_ms)  # below cluster version 3 the answer has no time
+        default_ms = 1000 * self._keyspace.default_ttl_s
+        if ignores_default and default_ms and cutoff_ms is None and left_ms <= default_ms + UNCERTAINTY_MS:
             return Seen(None, guard)
         per_second, is_absolute = UNITS[unit]
         if not is_absolute:
-            # Below cluster version 3 the answer has no time.
-            end_ms = max(0, end_ms - (now_ms or self._keyspace.now_ms))
+            end_ms = max(0, left_ms)
         return Seen(end_ms * per_second / 1000, guard)
 
 

@@ -178,10 +178,9 @@ class StoredKeys(Keyspace):
         """See `Keyspace`. The nodes do not know which versions of a string are overtaken."""
         if type_tag != "register":
             return await super().expiry(type_tag, key)
-        end, ((now_ms, _, cutoff_ms), guard) = await asyncio.gather(
-            self._string_end(key), super().expiry(type_tag, key)
-        )
-        return Seen([now_ms, wall_ms_of(end) if end else None, cutoff_ms], guard)
+        end, ((now_ms, *_), guard) = await asyncio.gather(self._string_end(key), super().expiry(type_tag, key))
+        end_ms = wall_ms_of(end) if end else None
+        return Seen([now_ms, end_ms, end_ms], guard)  # `SET EX` is stored as the default is, so either counts as set
 
     async def is_taken(self, key: bytes) -> bool:
         """See `Keyspace`. If all who poll a lock took turns, its holder would wait behind them to release it."""

@@ -13,9 +13,10 @@ DEFAULT_TTL_S = 2500
 _KEY = b"<key>"
 #: Lua has only doubles, and a counter has another range than a string.
 _HUGE = re.compile(rb"-?\d{17,}")
+_WRITES_STRING = re.compile(rb"(P|M|GET)?SET.*|(IN|DE)CR.*|APPEND")
 
 
-async def check_law(redis, random, name, count=24):
+async def check_law(redis, random, name, has_default_ttl, count=24):
     """Run an episode on one key for each form, in groups of random length; return the number of commands."""
     episode = Episode(random, "")
     episode.keys = 3 * [_KEY]
@@ -27,6 +28,9 @@ async def check_law(redis, random, name, count=24):
     left = [[times.get(word, word) for word in words] for words in episode.commands(count) if _KEY in words]
     left = [words for words in left if not any(map(_HUGE.fullmatch, words))]
     total = len(left)
+    if has_default_ttl and any(_WRITES_STRING.fullmatch(words[0].upper()) for words in left):
+        # A stored string does not show whether its expiry is the default, which `EXPIRE NX` replaces.
+        left = [[word for word in words if word != b"NX" or b"EXPIRE" not in words[0]] for words in left]
 
     async def compare(commands, forms):
         results = []

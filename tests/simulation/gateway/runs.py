@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import replace
 from random import Random
 
+import crdtkv
 from crdtkv.sim.actors.chaos import Chaos
 from crdtkv.sim.plan import swarm
 from crdtkv.sim.world.stored import InvariantViolated
@@ -41,7 +42,7 @@ def run_seed(seed, write=None):
     with staged(machine, buckets, datacenters, nodes, seed) as stage:
         machine.note(f"{datacenters} x {nodes} nodes, gateways in {homes}, {buckets['shared']}")
         try:
-            _play(stage, random, homes, options, counts)
+            _play(stage, random, homes, buckets["shared"], counts)
         except InvariantViolated as violated:
             invariant, failure = violated.violations[0].invariant, str(violated.violations[0])
         except Exception as error:
@@ -61,15 +62,24 @@ def _options(random, datacenters, nodes, homes):
     return options | {name: value for chance, name, value in choices if random.random() < chance}
 
 
+async def _client_of(site):
+    return await crdtkv.connect(site.config, datacenter="eu")
+
+
 def _play(stage, random, homes, options, counts):
     machine, site, level = stage.machine, stage.site, options["consistency"]
     if level != "ONE":
-        counts["commands under the law"] += machine.wait(law.check_law(stage.gateway(homes[1], "law")(), random, "k"))
+        redis = stage.gateway(homes[1], "law")()
+        counts["commands under the law"] += machine.wait(law.check_law(redis, random, "k", options["ttl_s"] > 0))
     is_local = "us" not in homes or "datacenters" in options
     calm = Promises(True, level != "ONE", level != "ONE", is_local, is_local or "conditional_datacenter" in options)
     on, fails_over = random.sample(STORMS, random.randint(1, 2)), random.random() < 0.3
     is_strict = level not in ("ONE", "SLOPPY_QUORUM") and not fails_over
     stormy = calm._replace(is_calm=False, reads_own_writes=is_strict, is_ordered=is_strict and {*on} <= {*STORMS[:2]})
+    moves = len(site.plan.datacenters) > 1 and "elsewhere" not in options and random.random() < 0.4
+    if moves:
+        stormy = stormy._replace(is_local="us" not in homes)
+        stormy = stormy._replace(is_decided=stormy.is_local or "conditional_datacenter" in options)
     periods = [Applications(random, "calm", calm, counts), Applications(random, "storm", stormy, counts)]
     patient = [stage.gateway(home, "shared") for home in homes]
     hasty = [stage.gateway(home, "shared", timeout=random.choice((1, 5)), failover=fails_over) for home in homes]
@@ -79,6 +89,13 @@ def _play(stage, random, homes, options, counts):
     stage.together(*(periods[0].work(connect(), uses, 1.0) for connect in 2 * patient))
 
     machine.note(f"== {on}, {stormy}")
+    if site.plan.shape.nodes >= 3 and {*on}.isdisjoint(STORMS[2:5]):  # the other nodes must be there to overrule it
+        site.set_clock(random.choice([*site.nodes.values()]), random.choice((-86_400, -30, 30, 86_400)))
+        counts["wrong clocks"] += 1
+    if moves:
+        client, holders = machine.wait(_client_of(site)), ["eu", "us"] if "datacenters" in options else ["eu"]
+        machine.wait(client.alter_bucket("shared", datacenters=holders))
+        counts["moves"] += 1
     drawn = swarm.incidents(on, random, site.plan.shape, site.plan.datacenters, STORM_S)
     site.plan = replace(site.plan, incidents=tuple(one for one in drawn if one.kind != "ring_change"))
     chaos = Chaos(site, site.operator)
@@ -86,6 +103,8 @@ def _play(stage, random, homes, options, counts):
     stage.together(*(periods[1].work(connect(), uses, STORM_S) for connect in 2 * hasty))
     ended_s = machine.now_s
     machine.sleep(applications.DEFAULT_TTL_S + 1)
+    if moves:
+        machine.until(lambda: machine.wait(client.describe_bucket("shared")).pending, every_s=2)
     stage.settle(ended_s)
     reader = stage.gateway("eu", "shared", consistency="ALL")
     stage.together(*(period.check(reader()) for period in periods))
