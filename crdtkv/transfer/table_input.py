@@ -128,21 +128,25 @@ def _reader(lines: Iterable[str], delimiter: str, table: Table, is_padded: bool 
 def _rows(
     lines: Iterable[str], delimiter: str, table: Table, is_padded: bool, above: int, record_max: int
 ) -> Iterator[tuple[int, list[str]]]:
-    """Yield each row with the number of its first line."""
-    number, length = above + 1, 0
+    """Yield each row with the number of its first line.
+
+    Quotes let a row span any number of lines. Each column may be as long as a record, because only one may be imported.
+    """
+    number, length, delimiters, width = above + 1, 0, 0, len(table.columns)
 
     def counted(line: str) -> str:
-        nonlocal length
+        nonlocal length, delimiters
         length += len(line)
-        if length > record_max:  # quotes let a row span any number of lines
-            raise csv.Error(f"a row must not exceed {record_max:,} characters")
+        delimiters += line.count(delimiter)
+        if length > record_max * max(width, 1) or delimiters > record_max:  # cells take far more memory than text
+            raise csv.Error(f"a row must not exceed {record_max:,} characters per column, or as many delimiters")
         return line
 
     reader = _reader(map(counted, lines), delimiter, table, is_padded)
     try:
         for cells in reader:
             yield number, [*map(_unescaped, cells)] if table.dialect == "cassandra" else cells
-            number, length = above + reader.line_num + 1, 0
+            number, length, delimiters, width = above + reader.line_num + 1, 0, 0, width or len(cells)
     except csv.Error as error:
         raise ConfigError(
             f"line {number}: a quoted cell is malformed, not closed or too long ({error}); if the file does not "

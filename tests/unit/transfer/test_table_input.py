@@ -10,7 +10,8 @@ import pytest
 
 from crdtkv.errors import ConfigError
 from crdtkv.transfer.record_file import FileFormat, RecordFile
-from crdtkv.transfer.table_input import Table
+from crdtkv.transfer.table_input import Table, table_lines
+from crdtkv.transfer.text_input import decoded
 
 ROWS = [
     {"id": "007", "name": 'Zoë "Z"; a,b|c\td', "note": "two\r\nlines\n"},
@@ -160,3 +161,11 @@ def test_an_oversized_row_is_refused_before_it_is_split(start: bytes, cell: byte
     file = RecordFile(stream, "rows", record_max, form=FileFormat(Table(("id",))))
     with closing(file), pytest.raises(ConfigError, match=f"a {what} must not exceed"):
         file.survey()
+
+
+def test_columns_that_are_not_imported_may_make_a_row_longer_than_a_record() -> None:
+    long = b'"' + b"some text\n" * 90 + b'"'
+    stream = io.BufferedReader(io.BytesIO(b"id,name,html,text\n" + b"1,Ada,%b,%b\n" % (long, long) * 3))
+    with decoded(stream) as text:
+        lines = [*table_lines(text, Table(("id",), "name"), 1000, print)]
+    assert [line[0]["value"] for line in lines] == ["Ada"] * 3
