@@ -152,7 +152,7 @@ class Client(Buckets):
                 nothing was deleted.
             UnknownBucket: there is no such bucket. Also the errors of `delete_prefix`.
         """
-        return await truncate(BucketScope(self._scope.executor, name, consistency), keep_bcounters, timeout)
+        return (await truncate(BucketScope(self._scope.executor, name, consistency), keep_bcounters, timeout))[0]
 
     def session(self, token: str | None = None) -> Session:
         """Begin a session: it reads its own writes, and never reads an older state than before.

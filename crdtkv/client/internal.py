@@ -73,3 +73,8 @@ def conditional_of(bucket: Bucket[V], key: str | bytes) -> ConditionalValue[V]:
 def scan_level_of(bucket: Bucket[Any]) -> ConsistencyLevel:
     """Return the default level of a bucket, or `LOCAL_QUORUM` if a scan cannot use that."""
     return bucket._scan_level(None)
+
+
+async def delete_with_prefix(bucket: Bucket[Any], prefix: str) -> tuple[int, int]:
+    """Delete as `delete_prefix` does; return how many keys were live, and how many expired."""
+    return await bucket.keys_of(None)._delete_all(prefix, None, None)

@@ -110,14 +110,15 @@ class Keys(Generic[V]):
         """
         if not prefix_bytes(prefix):
             raise InvalidRequest("the prefix must not be empty: an empty prefix would delete all keys")
-        return await self._delete_all(prefix, consistency, timeout)
+        return (await self._delete_all(prefix, consistency, timeout))[0]
 
-    async def _delete_all(self, prefix: str | bytes, consistency: Level, timeout: float | None) -> int:
+    async def _delete_all(self, prefix: str | bytes, consistency: Level, timeout: float | None) -> tuple[int, int]:
+        """Return the numbers of deleted keys and of freed expired values."""
         level = self._scan_level(consistency)
         types = [type_tag for type_tag in self._types if type_tag != BoundedCounter.type_tag]
         if not types:
-            return 0
-        count = 0
+            return 0, 0
+        count = freed = 0
         found: list[ValueRef] = []
 
         async def delete_found() -> None:
@@ -139,10 +140,11 @@ class Keys(Generic[V]):
         timeout_s = checked_timeout(timeout, scanning.PAGE_TIMEOUT_S)
         async for identity in scanning.expired(self._scope.executor, keys._prefixes(prefix), level, timeout_s):
             found.append(ValueRef(self._scope, identity, parse_identity(identity).type_tag, ()))
+            freed += 1
             if len(found) == MANY_IN_FLIGHT:
                 await delete_found()
         await delete_found()
-        return count
+        return count, freed
 
     async def expire(
         self, key: str | bytes, ttl: Ttl, *, consistency: Level = None, timeout: float | None = None

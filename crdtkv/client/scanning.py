@@ -8,9 +8,10 @@ A scan first tries to read its whole prefix as one page of a range, which saves 
 """
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from crdtkv.client.codecs import CBOR, Codec
@@ -21,6 +22,8 @@ from crdtkv.errors import Unavailable
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.token import identity_in, partition_at, storage_key_of
 from crdtkv.wire.key_range import KeyRange
+
+log = logging.getLogger("crdtkv.client")
 
 PARTITIONS_AHEAD = 8
 PAGE_ROWS = 500
@@ -81,13 +84,15 @@ async def expired(
     if executor.observations.seen is not None:
         return
     keys = KeyRange(prefixes)
-    with suppress(Unavailable):  # unlike a scan, a range needs all partitions in one data center
+    try:
         while page := await executor.range_page(keys, PAGE_ROWS, True, level, timeout_s, expired=True):
             for identity, _ in page.rows:
                 yield identity
             if page.end is None:
                 return
             keys = keys.after(identity_in(page.end))
+    except Unavailable as error:  # unlike a scan, a range needs all partitions in one data center
+        log.warning("expired values may still take space; repeat the deletion when more nodes are up: %s", error)
 
 
 async def by_partition(

@@ -11,8 +11,8 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.errors import InvalidRequest
 
 
-async def truncate(scope: BucketScope, keep_bcounters: bool, timeout: float | None) -> int:
-    """Delete the keys of a bucket; return how many. `Client.truncate_bucket` documents the arguments and errors."""
+async def truncate(scope: BucketScope, keep_bcounters: bool, timeout: float | None) -> tuple[int, int]:
+    """Delete the keys of a bucket, as `Client.truncate_bucket`; return how many were live, and how many expired."""
     if not isinstance(keep_bcounters, bool):
         raise InvalidRequest(f"keep_bcounters must be True or False, not {keep_bcounters!r:.40}")
     if not keep_bcounters and await Keys(scope, [BoundedCounter.type_tag])._has_any(timeout):

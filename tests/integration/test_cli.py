@@ -14,7 +14,7 @@ from tests import without_extras
 from . import program
 from .conftest import agreed_epoch
 from .program import Outcome
-from .waiting import nothing_lags, put_all
+from .waiting import eventually, nothing_lags, put_all
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 
@@ -326,3 +326,13 @@ async def test_verbs_find_the_configuration_by_option_and_by_environment(run: Ru
     path = cluster.directory / "datacenters.yaml"
     assert (await elsewhere("put", "found", "1", "--config", path)).code == 0
     assert (await elsewhere("get", "found", "-c", path)).out == "1\n"
+
+
+async def test_a_prefix_with_only_expired_values_is_freed(run: Run, eu: Client) -> None:
+    async def attempt() -> Outcome:
+        await eu.put("lapsed:1", "value" * 100, ttl=0.05)
+        await eventually(lambda: eu.get("lapsed:1"), lambda value: value is None)
+        return await run("delete-prefix", "lapsed:", "--yes")
+
+    done = await eventually(attempt, lambda outcome: bool(outcome.err))  # the nodes may free it first
+    assert done == Outcome(0, "deleted 0 keys\n", "crdtkv: freed 1 expired values\n")

@@ -11,8 +11,11 @@ from crdtkv.cli.arguments import no_url
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Timeout, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import cluster_of, is_embedded, with_client
+from crdtkv.client import truncating
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
+from crdtkv.client.internal import executor_of
+from crdtkv.client.value_ref import BucketScope
 from crdtkv.config.buckets import dropped
 from crdtkv.errors import InvalidRequest
 from crdtkv.operations.buckets import wait_for_change
@@ -151,10 +154,12 @@ def truncate(
     if not yes:
         _confirm(config, dc, name, "Truncate it?", "nothing was deleted")
 
-    async def act(client: Client) -> int:
-        return await client.truncate_bucket(name, keep_bcounters=keep_bcounters, consistency=consistency)
+    async def act(client: Client) -> tuple[int, int]:
+        return await truncating.truncate(BucketScope(executor_of(client), name, consistency), keep_bcounters, None)
 
-    deleted = with_client(config, dc, None, timeout, act)
+    deleted, freed = with_client(config, dc, None, timeout, act)
+    if freed:
+        complain(f"freed {freed:,} expired values")
     if json_output:
         as_json({"bucket": name, "deleted": deleted})
     else:

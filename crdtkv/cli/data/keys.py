@@ -31,7 +31,7 @@ from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
 from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.entry import ValueEntry
-from crdtkv.client.internal import conditional_of
+from crdtkv.client.internal import conditional_of, delete_with_prefix
 from crdtkv.client.written import Written
 from crdtkv.crdt.number import Number
 from crdtkv.crdt.registry import TYPES
@@ -196,8 +196,8 @@ def delete_prefix(
         found = client.bucket(bucket).keys_of(None).scan(prefix)
         return Counter([entry.state.type_tag async for _, entry in found if entry.state is not None])
 
-    async def act(client: Client) -> int:
-        return await client.bucket(bucket).keys_of(None).delete_prefix(prefix)
+    async def act(client: Client) -> tuple[int, int]:
+        return await delete_with_prefix(client.bucket(bucket), prefix)
 
     counts = with_client(config, dc, level, timeout, count)
     kept = counts.pop("bcounter", 0)
@@ -209,7 +209,9 @@ def delete_prefix(
         if not sys.stdin.isatty():
             raise InvalidRequest("nothing was deleted: pass --yes to confirm")
         typer.confirm("Delete them?", abort=True, err=True)
-    deleted = with_client(config, dc, level, timeout, act) if counts else 0
+    deleted, freed = with_client(config, dc, level, timeout, act) if counts or yes else (0, 0)
+    if freed:
+        complain(f"freed {freed:,} expired values")
     if json_output:
         as_json({"deleted": deleted})
     else:

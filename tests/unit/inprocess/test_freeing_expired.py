@@ -3,6 +3,8 @@
 import pytest
 
 from crdtkv.client import scanning
+from crdtkv.client.request_executor import RequestExecutor
+from crdtkv.errors import Unavailable
 from crdtkv.storage import rows
 
 VALUE = b"value" * 100
@@ -34,3 +36,16 @@ def test_expired_values_are_freed_and_dead_keys_are_not_deleted_again(crdtkv_clu
     assert [row for row, entry in after.items() if VALUE in entry] == []
     assert small.items() <= after.items()
     assert (empty(kv), stored()) == (0, after)
+
+
+@pytest.mark.crdtkv(datacenters=["eu"], nodes=1)
+@pytest.mark.interpreted
+def test_a_deletion_warns_if_it_cannot_look_for_expired_values(crdtkv_cluster, monkeypatch, caplog):
+    async def unavailable(*_, **__):
+        raise Unavailable(2, 1)
+
+    kv = crdtkv_cluster.connect()
+    kv.put("k", VALUE)
+    monkeypatch.setattr(RequestExecutor, "range_page", unavailable)
+    assert kv.delete_prefix("k") == 1
+    assert "expired values may still take space" in caplog.text
