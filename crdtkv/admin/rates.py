@@ -22,8 +22,8 @@ REFUSED = {
     "over_budget": "client_requests_over_budget",
     "connect": "connections_refused",
 }
-#: The kind of the requests that a bucket refuses while it is restored.
-RESTORING = "restoring"
+#: Kinds that count only refusals: by a bucket that is being restored, and of the polls of watches.
+ONLY_ERRORS = ("restoring", "watch")
 
 
 class Requests(NamedTuple):
@@ -78,7 +78,7 @@ def requests_between(before: NodeStatus | None, now: NodeStatus) -> list[Request
 
 def load_of(requests: Sequence[Requests]) -> Load:
     """Return the sum of requests, of one node or of several. Refused ones count only as errors."""
-    served = [one for one in requests if one.kind not in (*REFUSED, RESTORING)]
+    served = [one for one in requests if one.kind not in (*REFUSED, *ONLY_ERRORS)]
     buckets = [sum(rates) for rates in zip(*(one.per_s for one in served), strict=True)]
     return Load(
         sum(sum(one.per_s) for one in served if one.kind in READS),

@@ -315,7 +315,7 @@ def assemble(  # noqa: PLR0915
     collection = Collection(collector_parts, fence, old_copy, bus, config.collection)
     comparisons = Comparisons(cluster, comparison.bookmarks, geo_anti_entropy.bookmarks)
     compared_times = ComparedTimes(kernel, entries, comparisons, horizons)
-    staleness = StalenessReports(kernel, entries, hints, membership, bus)
+    staleness = StalenessReports(kernel, entries, hints, outbox, membership, bus)
     watching = Watching(kernel, replica, store, keys, random, gate, horizons, compared_times)
     followers = [summaries.follow, collection.follow, old_copy.follow, catalog_exchange.follow, watching.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)

@@ -33,6 +33,7 @@ from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.datacenter_messages import BusSender, RightsWanted
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ClockReply, ClockRequest
+from crdtkv.wire.staleness import Staleness
 
 #: Bytes that a status for another data center counts as, because its work exceeds its size.
 STATUS_BYTES = 1024 * 1024
@@ -144,6 +145,13 @@ class BusDispatch:
         # A status has no entries, so it may be older than a collection of tombstones.
         if not isinstance(message, StatusReply) and (is_stranger or parts.bus.refuses(sender)):
             parts.kernel.step.stats.count("geo_messages_refused")
+        else:
+            self._past_fence(node, message)
+
+    def _past_fence(self, node: str, message: Message) -> None:
+        parts = self._parts
+        if isinstance(message, Staleness):
+            parts.staleness.received(node, message)
         elif type(message) in ADMITTED:
             self._admit(node, message)
         elif not parts.remote_service.received(node, message):

@@ -227,6 +227,8 @@ class WatchRequest(NamedTuple):
     `partitions` is the set of partitions (bits, `ring.partition_set`); the node must be a replica of each and count.
     `cursor` is that of the last answer, or begins a scan (`watch_cursor`). If there are no changes, the answer
     waits up to `wait_ms` for one. Answered by `WatchReply`.
+
+    With `stays`, the client has read the node's `Staleness`, and decides by itself whether to leave.
     """
 
     id: int
@@ -236,6 +238,7 @@ class WatchRequest(NamedTuple):
     limit: int
     wait_ms: int
     generation: int | None = None
+    stays: bool | None = None
 
 
 class EntriesReply(NamedTuple):

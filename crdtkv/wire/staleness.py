@@ -13,8 +13,8 @@ class Staleness(NamedTuple):
     """Why the sender may lack writes. It replaces the sender's last notice, and ends with the link.
 
     A `problem` concerns all its keys. `unreached` are the nodes of its data center that it cannot reach, and `running`
-    those of them that other nodes still hear from. A client also learns which `datacenters` it cannot reach, and a node
-    whether it `is_owed` writes that the sender should have delivered by now.
+    those of them that other nodes still hear from. A client also learns which `datacenters` it cannot reach or lags
+    behind, and a node whether it `is_owed` writes that the sender should have delivered by now.
     """
 
     problem: str

@@ -184,7 +184,7 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(69, ScanRequest, FORWARDED, REQUEST | QUEUED, newer=1),
         Row(78, RangeRequest, FORWARDED, REQUEST | QUEUED, newer=3),
         Row(61, WaitRequest, FROM_CLIENT | REMOTE, REQUEST | QUEUED, keys=keys.of_one),
-        Row(15, WatchRequest, FROM_CLIENT, REQUEST, newer=1),
+        Row(15, WatchRequest, FROM_CLIENT, REQUEST, newer=2),
         Row(5, TopologyRequest, FROM_CLIENT, REQUEST),
         Row(7, EntriesReply, RETURNED, ANSWER | CAN_WAIT, sizes.of_entries),
         Row(91, QueryReply, RETURNED, ANSWER | CAN_WAIT, sizes.of_fields),
@@ -297,7 +297,7 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(173, LightClients, LOCAL, NOTICE | ANY_EPOCH, sizes.of_fields),
         Row(145, ClockRequest, NODES, NOTICE | ANY_EPOCH),
         Row(146, ClockReply, NODES, NOTICE | ANY_EPOCH),
-        Row(180, Staleness, TO_CLIENT | LOCAL, NOTICE | ANY_EPOCH, sizes.of_fields),
+        Row(180, Staleness, TO_CLIENT | NODES, NOTICE | ANY_EPOCH, sizes.of_fields),
         Row(117, CatalogNews, REMOTE, NOTICE),
     ],
     "Bounded counters": [

@@ -176,7 +176,7 @@ class DatacenterView:
         return [link for link in homes if link.node in replicas and not link.staleness.reason(replicas)]
 
     def cut_off_from(self, prefix: bytes) -> list[str]:
-        """Return the other data centers that hold a bucket, and that none of the linked nodes can reach."""
+        """Return the other data centers that hold a bucket, and that all linked nodes cannot reach or lag behind."""
         reports = [set(map(str, link.staleness.datacenters)) for link in self.linked.values()]
         return sorted(filter(self._placement_of(prefix).includes, reports[0].intersection(*reports))) if reports else []
 

@@ -13,7 +13,7 @@ A watch that stays incomplete says so. If the client reaches a node, but has nev
 as through a tunnel, waiting is unlikely to help: the watch ends with `Unavailable`. Otherwise it warns, and waits.
 
 A group also ends if its node stays stale (`wire.staleness`) while another replica is current. If none is, or the data
-center is cut off from another one, the watch warns and stays: it still gets the changes that do arrive.
+center lags behind another one, the watch warns and stays: it still gets the changes that do arrive.
 
 The first page ties a watch to one generation of its bucket, which all polls name from then on. When that is dropped,
 the watch ends with `UnknownBucket`: no node can say any more which keys it had. The same error ends it if all data
@@ -44,6 +44,7 @@ from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import each_in, mask_of, to_bits
 from crdtkv.wire.client_messages import WatchReply, WatchRequest
 from crdtkv.wire.messages import Withdraw
+from crdtkv.wire.staleness import CURRENT
 from crdtkv.wire.watch_cursor import NEW, UNSTATED, scan_from, time_of
 
 PAGE_ROWS = 500
@@ -142,6 +143,8 @@ class Group:
         request = WatchRequest(
             self._poll, [*subscription.prefixes], bits, cursor, paging.rows, int(wait_s * 1000), self._generation
         )
+        if link.staleness != CURRENT:  # so the node knows this field
+            request = request._replace(stays=True)
         try:
             link.poll(request, self)
         except CrdtkvError as error:
@@ -380,7 +383,8 @@ class Subscription(Call):
         for name, link in view.linked.items():
             if link.is_responsive and self._avoided.get(name, -math.inf) + PATIENCE_S <= now:
                 current |= 0 if name in view.ring.learners else view.partitions_of(name, factor)[0]
-        problems = [f"data center {view.name} cannot reach {name}" for name in view.cut_off_from(self.prefixes[0])]
+        ahead = view.cut_off_from(self.prefixes[0])
+        problems = [f"replication from {name} to {view.name} is interrupted or behind" for name in ahead]
         movable_before, self._movable = self._movable, 0
         for group in self.groups:
             stale = group.mask & view.partitions_of(group.node, factor)[1]

@@ -2,17 +2,18 @@
 
 A replica that is about to follow a new ring epoch, or to enroll, sends a transient refusal: it is asked again. One that
 is lost, or does not answer before the deadline, is remembered by hints, if this node holds the entries itself.
+That also holds after the quorum has answered: hints are how a replica learns that it is stale.
 """
 
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Sequence
-from typing import ClassVar, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.errors import CrdtkvError, InsufficientStorage, WriteTimeout
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import AGAIN_S, BEHIND, TRANSIENT_REFUSALS, Call
+from crdtkv.node.kernel.calls import AGAIN_S, BEHIND, TRANSIENT_REFUSALS, WRITE_BYTES, Call
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
@@ -23,6 +24,9 @@ from crdtkv.wire.node_messages import ApplyEntries, ReplicaWritten, WriteReplica
 
 Then = Callable[[], None]
 Failed = Callable[[CrdtkvError], None]
+
+#: A call that has settled waits for further replicas until it is this old, however late its deadline is.
+LINGER_S: Final = 5.0
 
 
 class ReplicateCall(Call):
@@ -39,7 +43,7 @@ class ReplicateCall(Call):
         self._tally = tally
         self._is_held_here = is_held_here
         self._is_settled = False
-        #: Whether the answers of further replicas matter after the call has settled.
+        #: Whether the answers of further replicas matter even after the call has failed.
         self._may_be_answered = False
         self._waiting: set[str] = set()
         self._again: list[str] = []
@@ -68,9 +72,15 @@ class ReplicateCall(Call):
     def failed(self, error: CrdtkvError) -> None:
         """Report that they have not, and cannot any more."""
 
+    @abstractmethod
+    def held_bytes(self) -> int:
+        """Return about how much memory the call takes."""
+
     def linger(self) -> None:
         """Note that the call has settled, and still waits for replicas."""
-        return
+        if self._calls.get(self.number) is self:
+            self._calls.linger(self.number, self.held_bytes())
+            self.set_timer(self._started_s + LINGER_S, "deadline")
 
     def remember(self, replica: str) -> None:
         """Store hints for a replica that may lack the entries."""
@@ -127,7 +137,7 @@ class ReplicateCall(Call):
             self.succeeded()
         elif outcome is Outcome.IMPOSSIBLE:
             self._settle_as_failed()
-        if self._is_settled and self._waiting and self._may_be_answered:
+        if self._is_settled and self._waiting and (self._may_be_answered or outcome is Outcome.REACHED):
             self.linger()
         elif self._is_settled:
             self.end()
@@ -175,6 +185,10 @@ class ApplyCall(ReplicateCall):
     def keys(self) -> list[PlacedKey]:
         """Return the keys of the entries."""
         return self._keys
+
+    def held_bytes(self) -> int:
+        """Return the size of the entries."""
+        return WRITE_BYTES + sum([len(item) for item in self._rows if isinstance(item, bytes)])
 
     def start(self, entries: Sequence[AppliedEntry], deadline_s: float) -> None:
         """Send the entries to all home replicas that are alive; if this node is one, it has them or is `unable`."""

@@ -8,6 +8,9 @@ a write is missed in one of two ways:
 - The replica refuses it, is too slow, or was away. The coordinator then keeps a hint, and tells the replica while one
   is overdue. A replica that knows that it refuses writes, as with a full disk, does not wait to be told.
 
+Likewise, a node tells those of another data center while its outbox for them is overdue. That notice bypasses the
+stream, which may be stuck. It concerns all replicas there alike, so they only pass it on to their clients.
+
 Reports only order the replicas: a stale one still answers if no other is current. A wrong or lost report therefore
 costs no safety. Clients are told of each change. Nodes get repeats, and forget a report that is not repeated.
 """
@@ -19,12 +22,14 @@ from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.membership.membership import Membership
+from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.wire.staleness import CURRENT, FULL_DISK, Staleness
 
 LOOK_EVERY_S: Final = 0.25
-#: The age at which a hint is overdue.
+#: The age at which a hint or an fsync is overdue, and a write for another data center.
 OVERDUE_S: Final = 2.0
+REMOTE_OVERDUE_S: Final = 10.0
 REPEAT_S: Final = 5.0
 FORGET_S: Final = 3 * REPEAT_S
 
@@ -33,22 +38,25 @@ class StalenessReports(Scheduled):
     """The reports that one node sends and receives; `ClusterView` has those in force."""
 
     def __init__(
-        self, kernel: Kernel, entries: StoredEntries, hints: Hints, membership: Membership, bus: BusLink
+        self, kernel: Kernel, entries: StoredEntries, hints: Hints, outbox: Outbox, membership: Membership, bus: BusLink
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._entries = entries
         self._hints = hints
+        self._outbox = outbox
         self._membership = membership
         self._bus = bus
         self._look_at_s = -math.inf
         self._clients: dict[int, None] = {}
         self._told_clients = CURRENT
-        #: By live node: the last report to it and from it, each with its time.
+        #: By live or remote node: the last report to it and from it, each with its time.
         self._told: dict[str, tuple[Staleness, float]] = {}
         self._heard: dict[str, tuple[Staleness, float]] = {}
         #: By node without a link: since when gossip has not suspected it.
         self._unsuspected_s: dict[str, float] = {}
+        #: One commit that was not durable at the last look, and since when.
+        self._awaited, self._awaited_s = 0, 0.0
 
     def client_came(self, client: int) -> None:
         """Report to a client from now on."""
@@ -84,12 +92,17 @@ class StalenessReports(Scheduled):
             return
         self._look_at_s = now_s + LOOK_EVERY_S
         self._heard = {
-            name: heard for name, heard in self._heard.items() if name in cluster.alive and now_s < heard[1] + FORGET_S
+            name: heard
+            for name, heard in self._heard.items()
+            if (name in cluster.alive or name in cluster.peer_of) and now_s < heard[1] + FORGET_S
         }
+        if self._entries.commits.last_durable >= self._awaited:
+            self._awaited, self._awaited_s = self._entries.commits.number, now_s
         own = self._own(now_s)
         cluster.note_staleness({name: heard[0] for name, heard in self._heard.items()} | {cluster.node: own}, now_s)
         self._tell_nodes(own, now_s)
-        report = own._replace(datacenters=[*self._bus.unreached])
+        ahead = [cluster.peer_of[name] for name in self._owing() if name in cluster.peer_of]
+        report = own._replace(datacenters=[*sorted({*self._bus.unreached, *ahead})])
         if report != self._told_clients:
             self._told_clients = report
             for client in self._clients:
@@ -105,14 +118,25 @@ class StalenessReports(Scheduled):
         replica_sets = {cluster.homes(shard).counted for shard in cluster.own_shards()}
         return own if any(map(own.reason, replica_sets)) else CURRENT
 
+    @property
+    def _is_stalled(self) -> bool:
+        is_late = self._step.now.monotonic_s >= self._awaited_s + OVERDUE_S
+        return is_late and self._entries.commits.last_durable < self._awaited
+
     def _problem(self) -> str:
         if self._cluster.is_sole:
             return ""
         if not self._entries.has_disk_space:
             return FULL_DISK
-        if not self._cluster.counts or any(report.is_owed for report, _ in self._heard.values()):
+        if self._is_stalled:
+            return "has a stalled disk"
+        if not self._cluster.counts or any(name in self._cluster.alive for name in self._owing()):
             return "has yet to catch up on writes that it missed"
         return ""
+
+    def _owing(self) -> list[str]:
+        """Return the nodes that hold overdue writes for this one."""
+        return [name for name, heard in self._heard.items() if heard[0].is_owed]
 
     def _running(self, unreached: list[str], now_s: float) -> list[object]:
         """Return those of these nodes that gossip would suspect by now if they had stopped."""
@@ -124,7 +148,7 @@ class StalenessReports(Scheduled):
     def _owed(self, now_s: float) -> list[str]:
         """Return the nodes whose writes are overdue, unless this node is the one that holds them up."""
         hints = self._hints
-        if self._cluster.is_quarantined:
+        if self._cluster.is_quarantined or self._is_stalled:
             return []
         overdue = [name for name in hints.targets if now_s >= hints.waiting_for(name).since + OVERDUE_S]
         return overdue + hints.needing_repair if self._entries.has_disk_space else overdue
@@ -132,10 +156,19 @@ class StalenessReports(Scheduled):
     def _tell_nodes(self, own: Staleness, now_s: float) -> None:
         owed, before = self._owed(now_s), self._told
         self._told = {}
-        for name in sorted(self._cluster.alive):
-            report = own._replace(is_owed=True) if name in owed else own
+        reports = {name: own._replace(is_owed=True) if name in owed else own for name in sorted(self._cluster.alive)}
+        remote = {
+            datacenter: CURRENT._replace(is_owed=self._outbox.behind_s(datacenter, now_s) >= REMOTE_OVERDUE_S)
+            for datacenter in self._bus.datacenters
+            if datacenter not in self._bus.unreached
+        }
+        reports.update({name: remote[where] for name, where in self._cluster.peer_of.items() if where in remote})
+        for name, report in reports.items():
             told, told_s = before.get(name, (CURRENT, now_s))
             if report != told or (report != CURRENT and now_s >= told_s + REPEAT_S):
-                self._step.effects.send(name, report)
+                if self._bus.is_elsewhere(name):
+                    self._bus.send(name, report)
+                else:
+                    self._step.effects.send(name, report)
                 told_s = now_s
             self._told[name] = report, told_s

@@ -85,12 +85,16 @@ class _Unconfirmed:
         self.oldest: OutboxRow | None = None
         #: Where the search for lost rows continues; None if it starts over.
         self.unsearched: OutboxRow | None = None
+        #: The number and time of one row, until it or a later one is confirmed. It may have been replaced since.
+        self.timed: tuple[int, float] | None = None
 
     def add(self, row: OutboxRow) -> None:
         """Count the newest row."""
         self.count += 1
         if self.oldest is None:
             self.oldest = row
+        if self.timed is None:
+            self.timed = row.outbox_seq, row.recorded_at
 
     def remove(self, row: OutboxRow) -> None:
         """Stop counting a row that is still linked. `oldest` passes each row of the outbox at most once."""
@@ -321,7 +325,10 @@ class Outbox:
         Return when they were sent, None if that is not known.
         """
         sent_at: float | None = None
+        unconfirmed = self._unconfirmed.get(datacenter)
         for outbox_seq in outbox_seqs:
+            if unconfirmed is not None and unconfirmed.timed is not None and outbox_seq >= unconfirmed.timed[0]:
+                unconfirmed.timed = None
             row = self._rows.get(outbox_seq)
             if row is not None and row.sent_at is not None and datacenter in row.waiting_for:
                 sent_at = row.sent_at if row.is_sent_once else None
@@ -358,6 +365,13 @@ class Outbox:
         """Return the number of rows that a data center has not confirmed, and the age of the oldest in seconds."""
         unconfirmed = self._unconfirmed[datacenter]
         return unconfirmed.count, 0.0 if unconfirmed.oldest is None else now - unconfirmed.oldest.recorded_at
+
+    def behind_s(self, datacenter: str, now: float) -> float:
+        """Return how long a data center has left a write unconfirmed, even if later writes keep replacing its row."""
+        unconfirmed = self._unconfirmed.get(datacenter)
+        if unconfirmed is None or unconfirmed.oldest is None:
+            return 0.0
+        return now - min(unconfirmed.oldest.recorded_at, now if unconfirmed.timed is None else unconfirmed.timed[1])
 
     def _load(self, now: float) -> None:
         unarchived_from = self._store.get(rows.UNARCHIVED_FROM)

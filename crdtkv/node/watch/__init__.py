@@ -2,6 +2,7 @@
 
 - `watching`: answers polls, with the initial state and then with changes.
 - `waiting_polls`: the polls that wait for a change.
+- `giving_way`: sends older clients away while the node is stale.
 - `expiry_schedule`: when keys change because something of them expires.
 - `log_times`: how old the position of a watch is.
 

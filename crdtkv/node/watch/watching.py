@@ -8,7 +8,7 @@ change up to which everything was sent, and keys that the log has dropped are re
 
 A node answers for the partitions of which it is a home replica that counts, like a read at `ONE`: it sends the entries
 it holds, once they are durable here. When it does not count any more, it refuses polls, and the client uses another
-replica. So it does when a bucket has moved away, or when it stays stale while another replica is current.
+replica. So it does when a bucket has moved away, and for older clients while it is stale (`giving_way`).
 
 The log reports a key whose tombstone was collected, but the store cannot. So each page of a repeated scan is refused if
 the horizon of its bucket has passed the time of the cursor (`wire.watch_cursor`). The first scan leaves out dead keys.
@@ -38,12 +38,14 @@ from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work, keys_in_
 from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.replica.key_index import partitions_with
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.requests.router import UNKNOWN
 from crdtkv.node.watch.compared_times import ComparedTimes
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
+from crdtkv.node.watch.giving_way import GivingWay
 from crdtkv.node.watch.log_times import LogTimes
 from crdtkv.node.watch.waiting_polls import Poll, WaitingPolls
 from crdtkv.ring.catalog import watched_bucket_dropped
-from crdtkv.ring.partition_set import each_in, first_in, from_bits, mask_of
+from crdtkv.ring.partition_set import first_in, from_bits, mask_of
 from crdtkv.ring.token import identity_in, partition_in
 from crdtkv.storage.rows import data_row
 from crdtkv.storage.store import SCAN_BYTES, Store
@@ -61,8 +63,6 @@ MAX_CHANGES = 10_000
 POLLS_A_STEP = 64
 #: With more polls than this, one that is more changes behind than this searches the log by its prefixes.
 SEARCH_FROM = 32
-#: A stale node refuses polls after this long. Only clients that do not read `Staleness` have stayed until then.
-STALE_S = 5.0
 
 
 class Watching(Scheduled):
@@ -82,6 +82,7 @@ class Watching(Scheduled):
         self._compared = compared
         self._horizons = horizons
         self._times = LogTimes()
+        self._giving_way = GivingWay(kernel)
         self._gate = gate
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -186,6 +187,7 @@ class Watching(Scheduled):
     def client_gone(self, client: int) -> None:
         """Drop the polls of a client whose link is closed."""
         self._waiting.drop_all_of(client)
+        self._giving_way.client_gone(client)
         if self._deferred:
             self._deferred = deque([item for item in self._deferred if item[0] != client])
             self._deferred_bytes = sum([item[2] for item in self._deferred])
@@ -262,12 +264,13 @@ class Watching(Scheduled):
         mask = from_bits(request.partitions, self._cluster.ring.partitions)
         if mask & ~self._served(placements) or is_outdated:
             raise self._cluster.standing.refusal(1)
-        if self._gives_way(placements, mask):
-            raise Unavailable.because("the node is missing writes: watch another replica")
         limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
         wait_s = min(request.wait_ms, MAX_WAIT_MS) / 1000
         deadline_s = self._step.now.monotonic_s + wait_s
-        return Poll(peer, request.id, prefixes, mask, limit, deadline_s, request, Cursor.from_bytes(request.cursor))
+        poll = Poll(peer, request.id, prefixes, mask, limit, deadline_s, request, Cursor.from_bytes(request.cursor))
+        if self._giving_way.refuses(poll, placements, is_new=poll.cursor.log != self._changes.identity):
+            raise Unavailable.because("the node is missing writes: watch another replica")
+        return poll
 
     def _cursor(self, poll: Poll) -> Cursor:
         """Return the cursor of a poll; the beginning, if it belongs to another log."""
@@ -450,16 +453,6 @@ class Watching(Scheduled):
             served &= self._homes[first] if cluster.takes_requests(first) else 0
         return served
 
-    def _gives_way(self, placements: Sequence[int], mask: int) -> bool:
-        """Return whether this node has been stale for a while, and one of these partitions has a current replica."""
-        cluster = self._cluster
-        if not cluster.may_be_stale or self._step.now.monotonic_s < cluster.staleness_changed_s + STALE_S:
-            return False
-        for shard in [first + partition for first in placements for partition in each_in(mask)]:
-            if not cluster.answers_alone(shard) and cluster.current_instead(shard):  # the first is cached
-                return True
-        return False
-
     def _refuse_what_is_not_served(self) -> None:
         cluster = self._cluster
         now = cluster.epoch, cluster.may.serve
@@ -483,6 +476,8 @@ class Watching(Scheduled):
         self._step.stats.count("watch_changes_sent", len(rows))
 
     def _refuse(self, peer: Peer, number: int, error: CrdtkvError) -> None:
+        if not isinstance(error, Unavailable):  # that only sends the watch to another replica
+            self._step.stats.request("watch", UNKNOWN, error.code, 0.0)
         self._step.effects.send(peer, ErrorReply.of(number, error))
 
 

@@ -14,11 +14,9 @@ Only an exclusive write waits for the fsync (`ClientWrite`).
 Tentative writes share calls of their own. This node stores them at the first answer, and counts once it has synced
 them, unless the other replicas have formed the quorum by then.
 
-The call of a blind write stays in the table until all replicas have answered or the deadline has passed, even after
-its client was answered: a replica that superseded older versions on its own reports that in its answer. So does the
-call of a partial delta, which may be refused, and one that a replica has refused for now; the deadline comes early if
-too many linger (`CallTable.linger`). Any other call ends when it settles, so that a silent replica does not make calls
-accumulate.
+A call stays in the table until all replicas have answered or the deadline has passed, even after its client was
+answered: a replica may still refuse the write, or report that it superseded older versions on its own. The deadline
+comes early if too many linger (`CallTable.linger`), so that a silent replica does not make calls accumulate.
 
 Only the changed part of a large entry is sent. A replica that has not seen the basis of the part refuses it, and gets
 the join of the recent changes; if it has not seen the basis of that either, it gets the whole entry. One write
@@ -43,7 +41,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
 from crdtkv.node.write.catch_ups import CatchUps
 from crdtkv.node.write.mutation import ClientWrite, Writer
-from crdtkv.quorum.tally import tally_of
+from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.safety_windows import OFFERED_FOR_S
 from crdtkv.wire.flat_rows import append_write
 from crdtkv.wire.frames import TARGET_FRAME_BYTES
@@ -214,7 +212,7 @@ class SharedPutCall(ReplicateCall):
         self._describe()
         stored = [name for name in self._quorum.counted if not self._tally.is_open(name)]
         for number, write in zip(self._numbers, self._writes, strict=True):
-            if self._is_settled and not write.supersede_before:
+            if self._tally.outcome is Outcome.IMPOSSIBLE and not write.supersede_before:
                 self._calls.end(number)
             else:
                 call = PutCall(self._parts, write, self._quorum, self._writer)
@@ -232,9 +230,9 @@ class SharedPutCall(ReplicateCall):
         for write in self._writes:
             self._writer.failed(write, error)
 
-    def linger(self) -> None:
-        """Count the message among what lingers."""
-        self._calls.linger(self.number, self.size + WRITE_BYTES * len(self._numbers))
+    def held_bytes(self) -> int:
+        """Return the size of the message and its writes."""
+        return self.size + WRITE_BYTES * len(self._numbers)
 
     def end(self) -> None:
         """Leave the table under all numbers."""
@@ -337,12 +335,10 @@ class PutCall(ReplicateCall):
         for write in self._settled():
             self._writer.failed(write, error)
 
-    def linger(self) -> None:
-        """Count the largest message among what lingers."""
-        if self._calls.get(self.number) is self:
-            sent = [len(message.entry) for message in self._messages.values()]
-            overhead = WRITE_BYTES * (1 + len(self._write.combined))
-            self._calls.linger(self.number, overhead + (max(sent) if sent else self._write.entry.size))
+    def held_bytes(self) -> int:
+        """Return the size of the largest message and the writes."""
+        sent = [len(message.entry) for message in self._messages.values()]
+        return WRITE_BYTES * (1 + len(self._write.combined)) + (max(sent) if sent else self._write.entry.size)
 
     def answered(self, replica: str, message: Message) -> None:
         """Count the answer of a replica; merge the entry of one that superseded older versions."""

@@ -211,12 +211,14 @@ def test_the_keys_of_a_shared_call_are_counted_once() -> None:
     assert len(node.core.parts.kernel.calls.storage_keys()) == 3
 
 
-def test_a_write_with_a_context_leaves_no_call_behind_when_its_client_was_answered() -> None:
-    """A silent replica must not make calls accumulate."""
+def test_a_silent_replica_does_not_make_calls_accumulate() -> None:
     node = OneNode()
-    sent = node.step(Received(CLIENT, 1, [put(1, "a", "ONE", seen=[[], []])]))
-    assert isinstance(answers(sent)[0], MutateReply)
-    assert len(node.core.parts.kernel.calls) == 0
+    calls = node.core.parts.kernel.calls
+    calls._lingering_bytes_max = 3 * replication.WRITE_BYTES
+    for number in range(10):
+        sent = node.step(Received(CLIENT, 1, [put(number, f"k{number}", "ONE", seen=[[], []])]))
+        assert isinstance(answers(sent)[0], MutateReply)
+    assert calls.of_clients <= 3
 
 
 @pytest.mark.interpreted
@@ -282,3 +284,16 @@ def test_every_write_is_answered_once_while_a_node_is_found_down() -> None:
     assert "eu-2" not in cluster.cores["eu-1"].parts.kernel.cluster.alive
     assert [answer.id for answer in cluster.answers if isinstance(answer, MutateReply)] == list(range(150))
     assert len(cluster.answers) == 150
+
+
+@pytest.mark.parametrize("fault", ["refusal", "lost link", "silence"])
+def test_a_write_that_a_replica_misses_after_the_quorum_has_answered_gets_a_hint(node, fault: str) -> None:
+    _, numbers = shared(node, put(1, "a", "LOCAL_QUORUM", timeout_ms=60_000, seen=[[], []]))
+    assert [type(reply) for reply in written(node, "eu-2", numbers)] == [MutateReply]
+    if fault == "refusal":
+        node.from_node("eu-3", Refusal(numbers[0], "overloaded", []))
+    elif fault == "lost link":
+        node.step(PeerDown("eu-3"))
+    else:
+        node.wait(5.1)
+    assert (hints(node), node.core.parts.kernel.calls.of_clients) == (1, 0)

@@ -4,6 +4,7 @@ from collections import deque
 
 import pytest
 
+from crdtkv.admin.rates import ONLY_ERRORS
 from crdtkv.client.core.effects import WatchStalled
 from crdtkv.client.core.events import LinkDown
 from crdtkv.client.core.reading import Read
@@ -12,10 +13,10 @@ from crdtkv.features import features_of
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.kernel.events import ClientNamed, DatacenterReached, DiskSpace, PeerDown, Received
 from crdtkv.quorum.level import ONE
-from crdtkv.wire.client_messages import RangeRequest, ScanRequest
+from crdtkv.wire.client_messages import RangeRequest, ScanRequest, WatchRequest
 from crdtkv.wire.key_range import prefix_end
 from crdtkv.wire.messages import SpreadReads
-from crdtkv.wire.node_messages import MembersPush, MembersReply
+from crdtkv.wire.node_messages import ApplyEntries, MembersPush, MembersReply
 from crdtkv.wire.staleness import CURRENT, Staleness
 from crdtkv.wire.table import WRITES, kinds_with
 from tests.unit.node.bucket_world import BUCKET, EU
@@ -147,7 +148,7 @@ def others_stopped(world):
 def datacenter_cut_off(world):
     for name in EU:
         world.step(name, DatacenterReached("us", False))
-    return "data center eu cannot reach us"
+    return "replication from us to eu is interrupted or behind"
 
 
 @pytest.mark.parametrize("fault", [all_disks_full, others_stopped, datacenter_cut_off])
@@ -196,3 +197,64 @@ def test_nothing_is_reported_below_cluster_version_6(world):
     world.settle(1)
     assert not world.view.has_reports
     assert not any(isinstance(message, Staleness) for *_, message in world.sent)
+
+
+def test_a_replica_that_loses_the_writes_of_another_datacenter_is_stale(world):
+    world._pullers = lambda _: [world.second]
+    world.loses = lambda _, receiver, message: receiver == world.first and type(message) in {*WRITING, ApplyEntries}
+    assert world.put("k", at="us-1")
+    world.settle(11)
+    assert (world.followed != world.first, world.has_heard) == (True, True)
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_watch_that_reaches_only_a_stale_node_stays_and_gets_what_arrives(world, is_old):
+    world.holds = lambda message: is_old and isinstance(message, Staleness)
+    world.tell(*[LinkDown(world.view.links[name].number) for name in (world.second, world.third)])
+    groups = world.watch.groups
+    cut_from_one(world)
+    world.settle(23)
+    assert world.put("k", at=world.third)
+    assert world.has_heard
+    assert (world.watch.groups == groups, len(world.warnings)) == ((False, 0) if is_old else (True, 1))
+
+
+def test_a_watch_warns_while_a_connected_stream_is_stuck_even_if_one_key_is_rewritten(world):
+    def rewrite(seconds):
+        for _ in range(seconds):
+            assert world.put("k", at="us-1")
+            world.settle(1)
+
+    world.step("us-1", DatacenterReached("eu", True))
+    world._pullers = lambda _: []
+    rewrite(9)
+    assert not world.view.has_reports
+    rewrite(4)
+    [warning] = world.warnings
+    assert warning.endswith("replication from us to eu is interrupted or behind")
+    assert not world.cores[world.first].parts.kernel.cluster.may_be_stale
+    del world._pullers
+    rewrite(1)
+    world._pullers = lambda _: []
+    rewrite(1)
+    assert not world.view.has_reports
+
+
+def test_a_refused_watch_counts_as_an_error(world):
+    world.request("eu-1", WatchRequest(0, [identity_prefix("absent", "register")], b"\1", b"", 1, 0))
+    requests = world.cores["eu-1"].stats.requests
+    assert [(kind, code) for kind, _, code in requests if kind in ONLY_ERRORS] == [("watch", "unknown_bucket")]
+
+
+def test_a_node_with_a_stalled_disk_is_stale_and_does_not_blame_the_others(world):
+    world.stalled.add(world.first)
+    world._pullers = lambda _: [world.first]
+    assert world.put("other", at="us-1")
+    assert world.put("k", at=world.second)
+    world.settle(11)
+    problems = {name: link.staleness.problem for name, link in world.view.links.items()}
+    assert problems == {world.first: "has a stalled disk", world.second: "", world.third: ""}
+    assert (world.has_heard, world.warnings) == (True, [])
+    world.stalled.clear()
+    world.settle(3)
+    assert not world.view.has_reports
