@@ -149,9 +149,10 @@ class Stage(ScriptedHost):
         self.request += 1
         self._request(node, GetRequest(self.request, [_identity(key)], level, 5000))
 
-    def do_sync(self, node: str) -> None:
-        """Let a node's fsync finish."""
-        self.sync(node)
+    def do_sync(self, *nodes: str) -> None:
+        """Let the fsyncs of some nodes (all) finish."""
+        for node in nodes or self.cores:
+            self.sync(node)
 
     def do_deliver(self, sender: str, receiver: str) -> None:
         """Deliver everything under way on a link."""
