@@ -86,7 +86,7 @@ class Target:
         for client in self._clients.values() or [self._own]:
             for kind in TYPES:
                 keys = client.bucket(self._bucket.name, consistency=LOCAL_QUORUM).keys_of(kind)
-                scanned = (name async for name, _ in keys.scan(prefix))  # it holds whole partitions in memory
+                scanned = (name async for name, _ in keys.scan(prefix))
                 async for name in keys.range_keys(prefix=prefix) if self._view.features.key_index else scanned:
                     yield identity_of(self._bucket.name, kind, name)
 

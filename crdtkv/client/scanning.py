@@ -10,11 +10,13 @@ A scan first tries to read its whole prefix as one page of a range, which saves 
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing
+from itertools import islice
 from typing import Any, NamedTuple
 
 from crdtkv.client.codecs import CBOR, Codec
+from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.entry import ValueEntry, entry_of_row
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.values import shown_key
@@ -26,6 +28,8 @@ from crdtkv.wire.key_range import KeyRange
 log = logging.getLogger("crdtkv.client")
 
 PARTITIONS_AHEAD = 8
+#: How much of each is read ahead. Each row also counts as `ROW_BYTES`.
+AHEAD_BYTES, ROW_BYTES = 8 << 20, 128
 PAGE_ROWS = 500
 #: The most keys of a prefix that is read as a range.
 FEW_KEYS = 128
@@ -42,6 +46,14 @@ class Extent(NamedTuple):
     limit: int | None = None
 
 
+class _Position(NamedTuple):
+    """Where a scan continues: behind a storage key in a partition, with a page of so many rows."""
+
+    partition: int
+    after: bytes
+    page_rows: int
+
+
 async def scan(
     executor: RequestExecutor,
     extent: Extent,
@@ -53,7 +65,7 @@ async def scan(
     executor.host.check_loop()
     few = await _read_if_few(executor, extent, level, timeout_s)
     if few is not None:
-        for identity, entry in live(few, codec)[: extent.limit]:
+        for identity, entry in islice(live(few, codec), extent.limit):
             yield key_in(identity), entry
         return
     async with aclosing(by_partition(executor, extent, level, timeout_s, codec)) as found:
@@ -103,7 +115,7 @@ async def by_partition(
     _, after, limit = extent
     unread = iter(range(0 if after is None else partition_at(after, partitions), partitions))
     behind = b"" if after is None else storage_key_of(after)
-    reading: deque[asyncio.Task[_Rows]] = deque()
+    reading: deque[asyncio.Task[tuple[_Rows, _Position | None]]] = deque()
     count = partitions_read = 0
     try:
         while True:
@@ -111,12 +123,15 @@ async def by_partition(
             while len(reading) < ahead and (partition := next(unread, None)) is not None:
                 # Earlier partitions had too few live keys, so they may be full of tombstones.
                 page_rows = PAGE_ROWS if limit is None else min(PAGE_ROWS, limit << partitions_read)
-                work = _read_partition(executor, partition, extent, behind, page_rows, level, timeout_s)
+                work = _read_from(executor, _Position(partition, behind, page_rows), extent, level, timeout_s)
                 reading.append(asyncio.create_task(work))
                 behind = b""
             if not reading:
                 return
-            for identity, entry in live(await reading.popleft(), codec):
+            rows, rest = await reading.popleft()
+            if rest is not None:
+                reading.appendleft(asyncio.create_task(_read_from(executor, rest, extent, level, timeout_s)))
+            for identity, entry in live(rows, codec):
                 if count == limit:
                     return
                 count += 1
@@ -141,16 +156,24 @@ def _ahead(limit: int | None, count: int, partitions_read: int) -> int:
     return min(at_most, -(-(limit - count) * partitions_read // count)) if count else at_most
 
 
-async def _read_partition(
-    executor: RequestExecutor,
-    partition: int,
-    extent: Extent,
-    after: bytes,
-    page_rows: int,
-    level: ConsistencyLevel,
-    timeout_s: float,
-) -> _Rows:
-    return await executor.scan(partition, extent.prefixes, page_rows, level, timeout_s, after, extent.limit)
+async def _read_from(
+    executor: RequestExecutor, start: _Position, extent: Extent, level: ConsistencyLevel, timeout_s: float
+) -> tuple[_Rows, _Position | None]:
+    """Read a partition up to the limit, or else about `AHEAD_BYTES` of it; also return where to continue, if at all."""
+    partition, after, page_rows = start
+    if extent.limit is not None:
+        return await executor.scan(partition, extent.prefixes, page_rows, level, timeout_s, after, extent.limit), None
+    rows, pages, size = _Rows(), list[Page](), 0
+    while size < AHEAD_BYTES:
+        call = PartitionScan(partition, extent.prefixes, page_rows, level, timeout_s, executor.observations, after, 0)
+        await executor.host.run(call, pages.append)
+        page = pages.pop()
+        rows += page.rows
+        if page.end is None:
+            return rows, None
+        after = page.end
+        size += sum([ROW_BYTES + len(identity) + len(encoded) for identity, encoded in page.rows])
+    return rows, _Position(partition, after, page_rows)
 
 
 def key_in(identity: bytes) -> str | bytes:
@@ -158,6 +181,6 @@ def key_in(identity: bytes) -> str | bytes:
     return shown_key(identity.split(b"\0", 2)[2])
 
 
-def live(rows: _Rows, codec: Codec[Any]) -> list[tuple[bytes, ValueEntry[Any]]]:
+def live(rows: _Rows, codec: Codec[Any]) -> Iterator[tuple[bytes, ValueEntry[Any]]]:
     """Return the entries of a page, without the tombstones."""
-    return [(name, entry) for name, encoded in rows if (entry := entry_of_row(name, encoded, codec)) is not None]
+    return ((name, entry) for name, encoded in rows if (entry := entry_of_row(name, encoded, codec)) is not None)
