@@ -112,6 +112,8 @@ class Archiver:
         """
         async with connected(self._config, self._tails) as clients:
             identity = Identity.of(client.topology for client in clients.values())
+        if not await self._is_permitted():
+            raise NoNodeReachable("nothing was stopped, because no node answers")
         await asyncio.to_thread(self._choose, lambda one: one.identity.matches(identity))
         ledger: Ledger | None = self._ledger
         had_archive = bool(ledger and ledger.run)
@@ -177,6 +179,7 @@ class Archiver:
         began_s, datacenters = time.monotonic(), self._config.datacenters.items()
         listed = Identity(addresses={name: [f"{n.host}:{n.port}" for n in one.nodes] for name, one in datacenters})
         if await asyncio.to_thread(self._choose, lambda _: False):
+            await self._is_permitted()
             return  # the first archive here; no node feeds it before the destination has proved to be writable
         while True:
             if reports := await self._reports():
@@ -276,6 +279,10 @@ class Archiver:
         self._tell("silent", [datacenter for datacenter, some in answers.items() if not some], "no node of {} answers")
         reports = {node: Report.model_validate_json(one) for some in answers.values() for node, one in some.items()}
         return {node: one for node, one in reports.items() if one.disks}
+
+    async def _is_permitted(self) -> bool:
+        """Make a request that changes nothing, and raises if the nodes would refuse; return whether any answered."""
+        return any((await in_each(self._tails, lambda datacenter: self._ask(datacenter, "list", ""))).values())
 
     async def _ask(self, datacenter: str, action: str, name: str) -> dict[str, bytes]:
         """Return the answers of the nodes of a data center. If there are none, it may come back with other nodes."""

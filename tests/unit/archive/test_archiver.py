@@ -1,5 +1,6 @@
 """What an archiver does with the stored archive: beside another archiver, and after a wrong clock."""
 
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ from crdtkv.backup.archive_objects import Archive
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.repository import Repository
 from crdtkv.config.loader import load
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import Forbidden, InvalidRequest
 from crdtkv.operations import archiving
 from tests.unit.archive.test_stored import backup, ms
 
@@ -43,3 +44,22 @@ def test_backups_and_a_floor_from_a_clock_that_was_ahead_are_set_aside(tmp_path)
     archiver._manifests = [backup(1), backup(9)]
     archiver._reject_future()
     assert ([base.name for base in archiver._bases], archive.floor_ms()) == (["at1"], ms(5))
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("command", ["run", "stop"])
+async def test_a_refused_command_leaves_the_destination_as_it_was(tmp_path, monkeypatch, command):
+    async def refuse(*_):
+        raise Forbidden("admin", "")
+
+    def stored():
+        return {path: path.read_bytes() for path in tmp_path.glob("*/*")}
+
+    if command == "stop":
+        archiver_at(tmp_path)._take_over("1")
+    before = stored()
+    monkeypatch.setattr(archiving, "connected", lambda *_: nullcontext({}))
+    monkeypatch.setattr(archiving.Archiver, "_ask", refuse)
+    with pytest.raises(Forbidden):
+        await getattr(archiver_at(tmp_path), command)()
+    assert stored() == before
