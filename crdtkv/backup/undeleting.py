@@ -15,6 +15,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from typing import NamedTuple
 
 from crdtkv.backup.undo_commit import GuardedCommit
 from crdtkv.backup.undo_content import Content, Place, content_at, content_of
@@ -24,7 +25,6 @@ from crdtkv.backup.undo_target import Reading, Target
 from crdtkv.backup.undo_writes import writes_for
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
-from crdtkv.client.for_each import for_each
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import writers_in
@@ -32,6 +32,7 @@ from crdtkv.errors import CrdtkvError, GuardFailed
 from crdtkv.ids import Actor, Key, parse_identity
 from crdtkv.transfer import cluster_time
 from crdtkv.transfer.importing import WORKERS, Retries
+from crdtkv.transfer.in_flight import MEMORY_BYTES, for_each_within
 from crdtkv.transfer.lifetimes import TOLERANCE_S, Expiry, is_past, is_same
 from crdtkv.transfer.tally import Tally
 from crdtkv.wire.big_keys import big_name_in
@@ -40,7 +41,17 @@ NAMED_KEYS = 10
 SETTLE_S = 2.0
 #: How often a key is read before it counts as too busy. When overwriting, the last write has no guard.
 ATTEMPTS = 6
+#: About the memory that work on a key takes: for each byte of a single value or of a collection, or for each part.
+_PER_VALUE_BYTE, _PER_COLLECTION_BYTE, _PER_PART = 32, 128, 2048
 _Rule = Callable[[Reading], Verdict]
+
+
+class _Job(NamedTuple):
+    """A key, its rule, and the size of the earlier entries that the rule reads."""
+
+    key: Key
+    rule: _Rule
+    size: int = 0
 
 
 @dataclass(slots=True)
@@ -55,6 +66,8 @@ class _Result:
     #: The writes that were read or made, and the actor whose later ones are known to follow them.
     seen: CausalContext = EMPTY
     decider: Actor | None = None
+    #: What it takes to read the key again.
+    memory: int = 0
 
 
 class Undelete:
@@ -83,6 +96,8 @@ class Undelete:
         self._workers = 4 * WORKERS if target.is_shared else WORKERS  # most of them wait for a distant data center
         #: The keys that were written in the last `SETTLE_S`, each with the time of its check.
         self._unsettled: deque[tuple[float, _Result]] = deque()
+        #: A running mean of the memory for the present content of a key, whose size is unknown until it is read.
+        self._read_bytes = 0
         self.by_type: dict[str, Counter[str]] = {}
         self.examples: dict[str, list[bytes]] = {}
         self.uncertain = 0
@@ -93,7 +108,7 @@ class Undelete:
         def rule(key: Key, stored: Entry, now: Reading) -> Verdict:
             return (overwritten if self._overwrites else undeleted)(self._saved(stored), now.content, _is_big(key))
 
-        await self._apply((key, partial(rule, key, stored)) for _, key, stored in self._unexpired(entries))
+        await self._apply(_Job(key, partial(rule, key, one), one.size) for _, key, one in self._unexpired(entries))
         await self._settle_all()
 
     async def roll_back(self, entries: Iterable[tuple[bytes, Entry]], prefix: bytes) -> None:
@@ -101,16 +116,16 @@ class Undelete:
         self._overwrites = True
         with temporary_index() as index:
 
-            def noted() -> Iterator[tuple[Key, _Rule]]:
+            def noted() -> Iterator[_Job]:
                 for identity, key, stored in self._unexpired(entries):
                     index.note(identity, is_saved=True)
-                    yield key, partial(lambda entry, _: Verdict(self._saved(entry)), stored)
+                    yield _Job(key, partial(lambda entry, _: Verdict(self._saved(entry)), stored), stored.size)
 
             await self._apply(noted())
             await self._settle_all()
             async for identity in self._target.identities(prefix):
                 index.note(identity, is_saved=False)
-            await self._apply(((key, lambda _: Verdict(Content({}))) for key in index.unsaved()), untouched="")
+            await self._apply((_Job(key, lambda _: Verdict(Content({}))) for key in index.unsaved()), untouched="")
         await self._settle_all()
 
     async def revert(self, histories: Iterable[tuple[Key, History]], end_s: float) -> None:
@@ -119,7 +134,7 @@ class Undelete:
         def rule(key: Key, history: History, now: Reading) -> Verdict:
             return reverted(history, end_s, now.content, now.entry.context.seen, cluster_time.now_s(), _is_big(key))
 
-        await self._apply((key, partial(rule, key, history)) for key, history in histories)
+        await self._apply(_Job(key, partial(rule, key, history), history.size) for key, history in histories)
         await self._settle_all()
 
     def _unexpired(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Key, Entry]]:
@@ -133,8 +148,16 @@ class Undelete:
         content = content_at(stored, cluster_time.now_s())
         return content if self._target.has_key_expiry else Content(content.parts)
 
-    async def _apply(self, rules: Iterable[tuple[Key, _Rule]], untouched: str = "unchanged") -> None:
-        await for_each(rules, lambda found: self._handle(_Result(found[0], untouched), found[1]), self._workers)
+    async def _apply(self, jobs: Iterable[_Job], untouched: str = "unchanged") -> None:
+        def memory_of(job: _Job) -> int:
+            per_byte = _PER_VALUE_BYTE if job.key.type_tag in REPLACED_WHOLE else _PER_COLLECTION_BYTE
+            return per_byte * job.size + self._read_bytes
+
+        async def handle(job: _Job) -> None:
+            await self._handle(_Result(job.key, untouched), job.rule)
+
+        self._read_bytes = MEMORY_BYTES // 4
+        await for_each_within(jobs, handle, self._workers, memory_of)
 
     async def _handle(self, result: _Result, rule: _Rule) -> None:
         try:
@@ -156,6 +179,8 @@ class Undelete:
     async def _attempt(self, result: _Result, rule: _Rule, insists: bool) -> bool:
         """Read, judge and write a key; return False if it must be read again."""
         now = await self._target.read(result.key)
+        result.memory = _memory_of(now.content)
+        self._read_bytes += (result.memory - self._read_bytes) // 8
         wanted, result.kept, result.doubt = rule(now)
         if wanted.equals(now.content):
             seen = now.entry.context.seen
@@ -190,11 +215,12 @@ class Undelete:
         for place in wanted.differences(now.content):
             part = wanted.parts.get(place)
             result.written[place] = None if part is None else (part.value, part.expiry)
+        result.memory = _memory_of(wanted)
         result.seen = now.entry.context.seen.merge(CausalContext(cloud=dots))
         result.decider = now.decider if len(dots) == 1 else None
 
     async def _settle_all(self) -> None:
-        await for_each(self._unsettled, lambda found: self._settle(*found), self._workers)
+        await for_each_within(self._unsettled, lambda one: self._settle(*one), self._workers, lambda one: one[1].memory)
         self._unsettled.clear()
 
     async def _settle(self, due_s: float, result: _Result) -> None:
@@ -244,6 +270,12 @@ class Undelete:
         examples = self.examples.setdefault(outcome, [])
         if len(examples) < NAMED_KEYS:
             examples.append(key.key)
+
+
+def _memory_of(content: Content) -> int:
+    values = [value for part in content.parts.values() if type(part.value) is tuple for value in part.value]
+    size = sum(map(len, values)) + sum(len(place.member) for place in content.parts)
+    return _PER_PART * len(content.parts) + _PER_VALUE_BYTE * size
 
 
 def _outcome(key: Key, now: Content, wanted: Content) -> str:

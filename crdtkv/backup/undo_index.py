@@ -3,7 +3,6 @@
 import contextlib
 import sqlite3
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 
 from crdtkv.backup.undo_content import Place, content_at
 from crdtkv.backup.undo_rules import History, is_deleted_again
@@ -17,7 +16,8 @@ from crdtkv.ids import Key, parse_identity
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.transfer import cluster_time
 
-_KEYS_CACHED = 256
+#: The cache of `add_later` is emptied once the entries in it have this size; parsed, they take many times as much.
+_CACHED_BYTES = 1 << 20
 
 
 class Index:
@@ -42,10 +42,16 @@ class Index:
 
     def add_later(self, entries: Iterable[tuple[bytes, bytes]]) -> None:
         """Find `History.rewritten` and `later` in the identities and entries of all changes after the window."""
-        removed_in = lru_cache(_KEYS_CACHED)(self._removed_in)
+        cached: dict[bytes, tuple[set[Place], Entry | None]] = {}
+        size = 0
         for identity, encoded in entries:
             key = storage_key_of(identity)
-            removed, end = removed_in(key)
+            if key not in cached:
+                if size >= _CACHED_BYTES:
+                    cached, size = {}, 0
+                removed, end = cached[key] = self._removed_in(key)
+                size += len(key) + sum(8 + len(place.member) for place in removed) + (end.size if end else 0)
+            removed, end = cached[key]
             if not removed or end is None:
                 continue
             later = Entry.from_bytes(encoded)
@@ -77,7 +83,8 @@ class Index:
             return set(), None
         start = Entry.from_bytes(row[0])
         end = Entry.from_bytes(row[1]) if row[1] else Entry.empty(start.type_tag)
-        return content_at(start, 0).parts.keys() - content_at(end, cluster_time.now_s()).parts.keys(), end
+        removed = content_at(start, 0).parts.keys() - content_at(end, cluster_time.now_s()).parts.keys()
+        return removed, end if removed else None
 
     def note(self, identity: bytes, is_saved: bool) -> None:
         """Note that the backup has a key, or that the cluster has."""

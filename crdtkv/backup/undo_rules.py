@@ -38,6 +38,11 @@ class History(NamedTuple):
     rewritten: frozenset[Place] = frozenset()
     later: CausalContext = EMPTY
 
+    @property
+    def size(self) -> int:
+        """The bytes of its entries."""
+        return self.start.size + self.after_start.size + self.end.size + self.after_end.size
+
 
 def undeleted(good: Content, now: Content, is_big: bool) -> Verdict:
     """Bring back a key that is absent, or as an interrupted run left it: a part of `good`, all written since.

@@ -12,7 +12,6 @@ from contextlib import nullcontext
 from typing import TypeVar
 
 from crdtkv.client.client import Client
-from crdtkv.client.for_each import for_each
 from crdtkv.errors import (
     ConfigError,
     CrdtkvError,
@@ -23,6 +22,7 @@ from crdtkv.errors import (
     Unavailable,
     WriteTimeout,
 )
+from crdtkv.transfer.in_flight import MEMORY_BYTES, for_each_within
 from crdtkv.transfer.record_writer import write_record
 from crdtkv.transfer.records import Line, Record
 from crdtkv.transfer.tally import Tally
@@ -97,7 +97,7 @@ class Import:
             except ConfigError as error:
                 failures.append(error)
 
-        await for_each(readable(), self._import, WORKERS)
+        await for_each_within(readable(), self._import, WORKERS, _memory_of)
         if failures:
             raise failures[0]
 
@@ -142,6 +142,14 @@ def _next_page(pages: Iterator[list[Line]]) -> Future[list[Line] | None]:
 
     threading.Thread(target=fetch, name="import-source", daemon=True).start()
     return fetching
+
+
+def _memory_of(line: Line) -> int:
+    """Estimate the memory for a record, the stored value and the writes; small members take the most per character."""
+    try:
+        return 64 * len(repr(line.record))
+    except RecursionError:
+        return MEMORY_BYTES
 
 
 def _count_of_parts(record: Record) -> int:
