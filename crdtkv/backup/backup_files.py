@@ -8,8 +8,8 @@ began is there if enough replicas are (`missing_writes`).
 import contextlib
 import json
 from bisect import bisect_right
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from functools import cache, reduce
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from functools import cache, cached_property, reduce
 from itertools import chain, islice
 from operator import itemgetter
 from pathlib import Path
@@ -20,6 +20,7 @@ from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.key_lives import Life, joined
 from crdtkv.backup.repository import LATEST
+from crdtkv.backup.scratch_rows import paged
 from crdtkv.config.buckets import in_force_over
 from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry
@@ -46,6 +47,8 @@ from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import Row, scan_all
 
 _PAGE_ROWS = 1000
+#: For each copy. Reading in order needs little more than the top of each index.
+_CACHE_MIB = 8
 _UNPATCHED = 1 << 62  # nothing is written here
 
 
@@ -79,14 +82,16 @@ class NodeBackup:
         Raises:
             StorageError: it is damaged, or cannot be read.
         """
-        self._store = RocksStore(self.directory / STORE, is_read_only=True, open_files=open_files)
+        self._store = RocksStore(
+            self.directory / STORE, block_cache_mib=_CACHE_MIB, is_read_only=True, open_files=open_files
+        )
         self._entries = PatchingStore(self._store, _UNPATCHED)
 
     def close(self) -> None:
         """Close it."""
         self._store.close()
 
-    @property
+    @cached_property
     def _topology(self) -> Topology | None:
         stored = self._store.get(rows.TOPOLOGY)
         return None if stored is None else Topology.from_json(stored)
@@ -134,7 +139,7 @@ class NodeBackup:
         """
         emptied = emptied_in(self._store)
         dropped = {name.encode() for name, generation in generations.items() if emptied.get(name, [0])[0] < generation}
-        sources = [self._stored(rows.data_row(start)), self._hinted(rows.data_row(start))]
+        sources = [self._stored(rows.data_row(start)), paged(self._hinted(rows.data_row(start)))]
         return [_without(dropped, pages) for pages in sources] if dropped else sources
 
     def _stored(self, start: bytes) -> Iterator[list[Row]]:
@@ -144,16 +149,13 @@ class NodeBackup:
             start = found[-1][0] + b"\0"
             yield found
 
-    def _hinted(self, start: bytes) -> Iterator[list[Row]]:
-        """Yield the entries of hints in one page, under the rows in which a home replica would hold them."""
-        found: list[Row] = []
-        for row, value in scan_all(self._store, *rows.HINT_RANGE, _PAGE_ROWS):
-            entry = entry_in(value)
-            if entry is not None and rows.data_row(rows.hint_in(row)[0]) >= start:
-                found.append((rows.data_row(rows.hint_in(row)[0]), entry))
-        self.entries += len(found)
-        if found:
-            yield sorted(found)
+    def _hinted(self, start: bytes) -> Iterator[Row]:
+        """Yield the entries of hints, under the rows in which a home replica would hold them."""
+        hints = (row for row, value in scan_all(self._store, *rows.HINT_RANGE, _PAGE_ROWS) if entry_in(value))
+        for row, hint in sorted((rows.data_row(rows.hint_in(hint)[0]), hint) for hint in hints):
+            if row >= start and (value := self._store.get(hint)) and (entry := entry_in(value)):
+                self.entries += 1
+                yield row, entry
 
 
 class EmbeddedStore(NodeBackup):
@@ -181,9 +183,10 @@ class EmbeddedStore(NodeBackup):
 
 
 class Backup(NamedTuple):
-    """One backup: what there is of its nodes."""
+    """One backup: what there is of its nodes. `progress` gets the number of keys that a `read` has passed."""
 
     nodes: list[NodeBackup]
+    progress: Callable[[int], None] = lambda _: None
 
     @property
     def made_at_s(self) -> float:
@@ -260,7 +263,8 @@ class Backup(NamedTuple):
         plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
         horizon_ms = cache(self.horizon_ms)
         kind, type_tag = b"", ""  # bucket and type of the last key
-        for storage_key, versions in _by_key(self.sources(start)):
+        for count, (storage_key, versions) in enumerate(_by_key(self.sources(start))):
+            self.progress(count)
             identity = identity_in(storage_key)
             if beginnings and not identity.startswith(beginnings):
                 continue
@@ -341,7 +345,9 @@ class Backup(NamedTuple):
             node.close()
 
 
-def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
+def backup_in(
+    places: Iterable[Path], name: str | None = None, progress: Callable[[int], None] = lambda _: None
+) -> Backup:
     """Open the backup in these directories, and below them; with `name`, only the one of that name, or `LATEST`.
 
     Raises:
@@ -373,7 +379,7 @@ def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
             raise ConfigError(f"the copy of {node.node} is given twice: {first.directory} and {node.directory}")
     for node in nodes:
         node.open(files_for_each(len(nodes)))
-    return Backup(nodes)
+    return Backup(nodes, progress)
 
 
 def _copies_in(place: Path) -> list[Path]:

@@ -16,8 +16,8 @@ from typing import IO, NamedTuple, Protocol
 from crdtkv.errors import StorageError
 from crdtkv.storage.files import make_private_directory, sync_directory
 
-#: The suffix of a file that is being written, or whose writer was killed.
-PARTIAL = ".crdtkv-partial"
+#: The prefix and suffix of a file that is being written, or whose writer was killed.
+PARTIAL_PREFIX, PARTIAL = "tmp", ".crdtkv-partial"
 
 
 class Stored(NamedTuple):
@@ -37,6 +37,9 @@ class Destination(Protocol):
     def listing(self, folder: str) -> dict[str, Stored]:
         """Return the objects of a folder by name."""
 
+    def walk(self, folder: str, prefix: str = "", stop: str = "") -> Iterator[tuple[str, Stored]]:
+        """Yield those whose names have a prefix and sort before `stop`, in any order. They may be deleted meanwhile."""
+
     def put(self, key: str, content: IO[bytes]) -> None:
         """Store a whole file durably. After an error, the object is the old one or the new one."""
 
@@ -49,7 +52,7 @@ class Destination(Protocol):
     def chunks(self, key: str) -> Iterator[bytes]:
         """Yield the content of an object; raises `MissingObject` if there is none."""
 
-    def delete(self, key: str) -> bool:
+    def delete(self, key: str, is_durable: bool = True) -> bool:
         """Delete an object, if it exists; return whether the destination keeps it as an old version."""
 
 
@@ -70,13 +73,16 @@ class Directory:
 
     def listing(self, folder: str) -> dict[str, Stored]:
         """Return the files of a folder by name, partial ones included."""
-        found = {}
-        with self._explained(folder), contextlib.suppress(FileNotFoundError):
-            for name in os.listdir(self.root / folder):
-                with contextlib.suppress(FileNotFoundError):  # deleted meanwhile
-                    about = (self.root / folder / name).stat()
-                    found[name] = Stored(about.st_size, about.st_mtime)
-        return found
+        return dict(self.walk(folder))
+
+    def walk(self, folder: str, prefix: str = "", stop: str = "") -> Iterator[tuple[str, Stored]]:
+        """Yield some of them; of the others, only the names are read."""
+        with self._explained(folder), contextlib.suppress(FileNotFoundError), os.scandir(self.root / folder) as files:
+            for file in files:
+                if file.name.startswith(prefix) and (not stop or file.name < stop):
+                    with contextlib.suppress(FileNotFoundError):  # deleted meanwhile
+                        about = file.stat()
+                        yield file.name, Stored(about.st_size, about.st_mtime)
 
     def put(self, key: str, content: IO[bytes]) -> None:
         """Write a file beside its place, then rename it."""
@@ -100,7 +106,7 @@ class Directory:
             if not path.parent.is_dir():
                 make_private_directory(path.parent)
                 sync_directory(self.root)
-            descriptor, partial = tempfile.mkstemp(suffix=PARTIAL, dir=path.parent)
+            descriptor, partial = tempfile.mkstemp(prefix=PARTIAL_PREFIX, suffix=PARTIAL, dir=path.parent)
             try:
                 with open(descriptor, "wb") as file:
                     content.seek(0)
@@ -122,11 +128,12 @@ class Directory:
         except OSError as error:
             raise UnreadableObject(f"{self.root / key}: {error.strerror or error}") from None
 
-    def delete(self, key: str) -> bool:
-        """Delete a file durably: a manifest must not return after its files are gone."""
+    def delete(self, key: str, is_durable: bool = True) -> bool:
+        """Delete a file, durably by default: a manifest must not return after its files are gone."""
         with self._explained(key), contextlib.suppress(FileNotFoundError):
             (self.root / key).unlink()
-            sync_directory((self.root / key).parent)
+            if is_durable:
+                sync_directory((self.root / key).parent)
         return False
 
     @contextlib.contextmanager

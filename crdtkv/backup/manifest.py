@@ -90,6 +90,8 @@ class Manifest(_Part):
     origin: Identity | None = None
     restored_buckets: list[Name] | None = None
     after_ms: int = 0
+    #: The `size` of an `outline`; never stored.
+    outlined_size: int = Field(default=0, exclude=True)
 
     @property
     def identity(self) -> Identity:
@@ -122,6 +124,16 @@ class Manifest(_Part):
     def sizes(self) -> dict[str, int]:
         """The sizes of the distinct files, by checksum."""
         return {file.sha256: file.bytes for node in self.nodes for file in node.files}
+
+    @property
+    def size(self) -> int:
+        """The total size of the distinct files."""
+        return self.outlined_size or sum(self.sizes.values())
+
+    def outline(self) -> "Manifest":
+        """Return it without its files, which take some 20 MB of memory per terabyte."""
+        nodes = [node.model_copy(update={"files": []}) for node in self.nodes]
+        return self.model_copy(update={"nodes": nodes, "outlined_size": self.size})
 
     def as_base(self, ledger: Ledger) -> Base | None:
         """Describe it for an archive; None unless it is complete, of the same cluster, and has all its buckets."""

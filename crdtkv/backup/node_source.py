@@ -48,9 +48,11 @@ class NodeSource:
         self._wait_s = wait_s
         self._bytes_per_s = mib_per_s * 1024 * 1024
         self._next_at = 0.0
+        #: The size of its checkpoint, and of the files whose checksums it has computed.
+        self.size = self.hashed_bytes = 0
 
-    async def stage(self, run: str) -> None:
-        """Have the node take a checkpoint, and set the attributes that describe it.
+    async def stage(self, run: str, advance: Callable[[], None]) -> None:
+        """Have the node take a checkpoint, and set the attributes that describe it; call `advance` meanwhile.
 
         Raises:
             NodeFailed: it cannot.
@@ -59,6 +61,9 @@ class NodeSource:
         about = {}
         while "files" not in about:
             about = json.loads(await self._answer("stage", run))
+            self.size = about["bytes"]
+            self.hashed_bytes = self.size if "files" in about else about.get("hashed_bytes", 0)
+            advance()
         topology = Topology.from_json(about["topology"].encode())
         disk = topology.node(self.node)
         known = {"epoch": topology.epoch, "incarnation": disk.incarnation if disk else ""}

@@ -5,7 +5,7 @@ destination's time of its newest object. A fast clock therefore deletes nothing 
 new data arrives.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from operator import add
 
 from crdtkv.backup.archive_objects import archives_at, ledgers_at
@@ -49,16 +49,20 @@ class Pruning:
         self.expired = [name for name in expired if name not in needed]
 
 
-def delete(repository: Repository, names: Iterable[str], pruning: Pruning | None = None) -> Swept:
-    """Delete backups, and then all files and changes that are not needed."""
+def delete(
+    repository: Repository,
+    names: Iterable[str],
+    pruning: Pruning | None = None,
+    progress: Callable[[int], None] = lambda _: None,
+) -> Swept:
+    """Delete backups, and then all files and changes that are not needed; `progress` gets counts of objects."""
     for name in names:
         repository.forget(name)
-    swept = repository.sweep()
+    swept = repository.sweep(progress)
     for archive in archives_at(repository.destination):
         superseded = pruning.superseded.get(archive.name, ()) if pruning else ()
-        swept = Swept(
-            *map(add, swept, archive.prune(one for one in repository.finished() if one.name not in superseded))
-        )
+        needed = [one for one in repository.finished() if one.name not in superseded]
+        swept = Swept(*map(add, swept, archive.prune(needed, progress)))
     return swept
 
 

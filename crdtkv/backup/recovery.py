@@ -37,12 +37,16 @@ class Recoverable(NamedTuple):
         return sum(not one.is_held for name, one in self.buckets_at(at_ms).items() if name in selected or not selected)
 
     def entries_after(
-        self, at_ms: int, selected: Collection[str], skip: Skip | None = None
+        self,
+        at_ms: int,
+        selected: Collection[str],
+        skip: Skip | None = None,
+        progress: Callable[[int, int], None] = lambda *_: None,
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield the identities and entries in all later changes of some buckets (all), as `Archive.changes` does."""
         states = self.buckets_at(self.ledger.last_ms).items()
         wanted = {name.encode(): one.generation for name, one in states if name in selected or not selected}
-        for _, payload in self.archive.changes(self.ledger, at_ms + 1, self.ledger.last_ms, lambda *_: None, skip):
+        for _, payload in self.archive.changes(self.ledger, at_ms + 1, self.ledger.last_ms, progress, skip):
             yield from entries_in(payload, wanted)
 
     def obstacle_after(self, at_ms: int) -> str:

@@ -6,9 +6,7 @@ backup may yet show that two are one.
 """
 
 import contextlib
-import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping
-from pathlib import Path
 
 from crdtkv.archive.ledger import BucketState
 from crdtkv.archive.messages import entries_in
@@ -17,6 +15,7 @@ from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.key_lives import Life, with_version
 from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.repository import Skip
+from crdtkv.backup.scratch_rows import ScratchRows, scratch_rows
 from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
@@ -25,10 +24,8 @@ from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import storage_key_of
 from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.storage import rows
-from crdtkv.storage.rocks import RocksStore
-from crdtkv.storage.store import Row, Store
+from crdtkv.storage.store import Row
 
-_PAGE_ROWS = 1000
 #: Begins a row of the changes, and no entry. Pairs of an entry and its horizon follow.
 _LIVES = b"\0"
 
@@ -37,7 +34,7 @@ class Replayed(Backup):
     """The data at `at_ms`: the copies of the nodes, the `changes` since, and the `states` of the buckets then."""
 
     at_ms: int
-    changes: Store
+    changes: ScratchRows
     states: Mapping[str, BucketState]
 
     @property
@@ -88,16 +85,11 @@ class Replayed(Backup):
 
     def sources(self, start: bytes) -> list[Iterator[list[Row]]]:
         """See `Backup.sources`."""
-        return [*super().sources(start), self._changed(rows.data_row(start))]
+        return [*super().sources(start), self.changes.pages(rows.data_row(start))]
 
     def lives_in(self, value: bytes, horizon_ms: int) -> list[Life]:
         """See `Backup.lives_in`."""
         return _lives_in(value) if value.startswith(_LIVES) else super().lives_in(value, horizon_ms)
-
-    def _changed(self, start: bytes) -> Iterator[list[Row]]:
-        while found := self.changes.scan(start, rows.DATA_RANGE[1], _PAGE_ROWS):
-            start = found[-1][0] + b"\0"
-            yield found
 
 
 @contextlib.contextmanager
@@ -106,24 +98,22 @@ def replayed(
     source: Recoverable,
     at_ms: int,
     selected: Collection[str],
+    prefix: bytes,
     progress: Callable[[int, int], None],
     skip: Skip | None,
 ) -> Iterator[Replayed]:
-    """Yield the data of some buckets (all) at a time. The last two arguments are those of `Archive.changes`."""
-    with (
-        tempfile.TemporaryDirectory(prefix="crdtkv-replay-") as directory,
-        contextlib.closing(RocksStore(Path(directory))) as store,
-    ):
-        data = Replayed(backup.nodes)
+    """Yield the data at a time, for a prefix in some buckets (all). `progress` and `skip` are for `Archive.changes`."""
+    with scratch_rows() as store:
+        data = Replayed(*backup)
         data.at_ms, data.changes, data.states = at_ms, store, source.buckets_at(at_ms)
         generations = data.generations
         wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
         for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
             horizon_ms = sent_ms - int(1000 * SETTLE_MAX_S)  # no grace period is shorter
             for identity, encoded in entries_in(payload, wanted):
-                row = rows.data_row(storage_key_of(identity))
-                store.put(row, _with_change(store.get(row), encoded, horizon_ms))
-            store.commit()
+                if not prefix or identity.split(b"\0", 2)[2].startswith(prefix):
+                    row = rows.data_row(storage_key_of(identity))
+                    store.put(row, _with_change(store.get(row), encoded, horizon_ms))
         yield data
 
 

@@ -97,8 +97,15 @@ class Repository:
         return self._read(MANIFESTS, self.existing(name))
 
     def finished(self, skip: Skip | None = None) -> list[Manifest]:
-        """Return the finished backups, the oldest first."""
-        return sorted(self._all(MANIFESTS, skip), key=lambda one: one.order)
+        """Return the outlines of the finished backups, the oldest first."""
+        return sorted(map(Manifest.outline, self._all(MANIFESTS, skip)), key=lambda one: one.order)
+
+    def filled_in(self, outline: Manifest) -> Manifest:
+        """Return a finished backup with its files."""
+        whole = self._read(MANIFESTS, outline.name)
+        if whole.period_ms != outline.period_ms:
+            raise StorageError(f"{self.destination.shown}: backup {outline.name!r} was replaced: run this again")
+        return whole
 
     def unfinished(self, skip: Skip | None = None) -> list[Manifest]:
         """Return the backups that are running, or were interrupted."""
@@ -152,7 +159,7 @@ class Repository:
         """Delete a manifest if it still exists, even a damaged one; `sweep` deletes the files."""
         self.destination.delete(f"{MANIFESTS}/{check_name('backup', name)}.json")
 
-    def sweep(self) -> Swept:
+    def sweep(self, progress: Callable[[int], None] = lambda _: None) -> Swept:
         """Delete the files that no finished or reserved backup needs; none if a manifest cannot be read."""
         listed = {folder: self.destination.listing(folder) for folder in (FILES, MANIFESTS)}
         mark = secrets.token_hex(8)
@@ -174,6 +181,7 @@ class Repository:
                 if re.fullmatch(SHA256, file) and file not in needed:
                     marked_at_s = self._renewed(mark, marked_at_s)
                     (versioned if self.destination.delete(f"{FILES}/{file}") else freed).append(stored.size)
+                    progress(len(freed) + len(versioned))
             return Swept(len(freed), sum(freed), sum(versioned))
         finally:
             with contextlib.suppress(StorageError):  # it lapses

@@ -75,16 +75,20 @@ class S3:
 
     def listing(self, folder: str) -> dict[str, Stored]:
         """Return the objects of a folder by name."""
-        start = f"{self._prefix}{folder}/"
+        return dict(self.walk(folder))
+
+    def walk(self, folder: str, prefix: str = "", stop: str = "") -> Iterator[tuple[str, Stored]]:
+        """Yield some of them. Buckets list in order, except for the directory buckets of S3 Express."""
+        start, is_sorted = f"{self._prefix}{folder}/", not self._bucket.endswith("--x-s3")
         with self._explained(f"listing {folder}/"):
-            pages = self._client.get_paginator("list_objects_v2").paginate(Bucket=self._bucket, Prefix=start)
-            return {
-                one["Key"].removeprefix(start): Stored(
-                    one["Size"], one["LastModified"].timestamp(), one.get("StorageClass") in _ARCHIVES
-                )
-                for page in pages
-                for one in page.get("Contents", ())
-            }
+            paginator = self._client.get_paginator("list_objects_v2")
+            for page in paginator.paginate(Bucket=self._bucket, Prefix=start + prefix if is_sorted else start):
+                for one in page.get("Contents", ()):
+                    name, is_archived = one["Key"].removeprefix(start), one.get("StorageClass") in _ARCHIVES
+                    if name.startswith(prefix) and (not stop or name < stop):
+                        yield name, Stored(one["Size"], one["LastModified"].timestamp(), is_archived)
+                    elif is_sorted:
+                        return
 
     def put(self, key: str, content: IO[bytes]) -> None:
         """Store a whole file; the server checks what it received."""
@@ -127,7 +131,7 @@ class S3:
                         raise
                     time.sleep(pause_s)
 
-    def delete(self, key: str) -> bool:
+    def delete(self, key: str, is_durable: bool = True) -> bool:
         """Delete an object, if it exists; return whether the bucket has versioning, and so keeps it."""
         with self._explained(f"deleting {key}"), contextlib.suppress(self._client.exceptions.NoSuchKey):
             return bool(self._client.delete_object(Bucket=self._bucket, Key=self._prefix + key).get("DeleteMarker"))

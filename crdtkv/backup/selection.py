@@ -113,7 +113,9 @@ class Selection:
         self._note(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
         return Selected(next(one for one in backups if one.name == source.base.name), source, chosen_ms)
 
-    def entries_after(self, name: str | None, at_ms: int, skip: Skip | None) -> Iterator[tuple[bytes, bytes]]:
+    def entries_after(
+        self, name: str | None, at_ms: int, skip: Skip | None, progress: Callable[[int, int], None] = lambda *_: None
+    ) -> Iterator[tuple[bytes, bytes]]:
         """Yield all that was archived after a time: of its cluster, of those that followed, and of the target."""
         own, destination, timelines = self._purpose.cluster, self._repository.destination, self._timelines
         backups = [*self.backups_for(name, at_ms)]
@@ -122,7 +124,7 @@ class Selection:
             if line in first or (own and line.identity.matches(own)) or any(map(line.succeeds, first)):
                 backups += line.backups
         for one in {one.archive: one for one in recoverable_at(destination, backups)}.values():
-            yield from one.entries_after(at_ms, self._buckets, skip)
+            yield from one.entries_after(at_ms, self._buckets, skip, progress)
 
     def archived_after(self, backup: Manifest) -> int:
         """Return how far an archive goes on beyond a backup that a new cluster is rebuilt from, or else 0."""

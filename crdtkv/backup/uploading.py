@@ -44,7 +44,8 @@ class Uploaded(NamedTuple):
 class Upload:
     """One run. `buckets` are those of the cluster, for the ones that the nodes' catalogs do not define.
 
-    `progress` is called with the bytes that have been read and those to read; `note` with a message.
+    `progress` is called with the bytes that have been read and those to read, and before that `checksums` with those
+    whose checksums the nodes have computed. `note` takes messages.
     """
 
     def __init__(
@@ -56,7 +57,9 @@ class Upload:
         buckets: Mapping[str, BucketConfig],
         progress: Callable[[int, int], None] = lambda _done, _total: None,
         note: Callable[[str], None] = lambda _: None,
+        checksums: Callable[[int, int], None] = lambda _done, _total: None,
     ) -> None:
+        self._checksums = checksums
         self._repository = repository
         self._name = name
         self._datacenters = sorted(datacenters)
@@ -85,7 +88,7 @@ class Upload:
         earlier = await asyncio.to_thread(self._repository.finished, lambda _: None)
         self._after_ms = earlier[-1].order[0] + 1 if earlier else 0
         try:
-            await self._on_each_node(lambda source: source.stage(self._run))
+            await self._on_each_node(lambda source: source.stage(self._run, self._staging))
             self._draft = draft = self._manifest(may_be_incomplete)
             lacking = await self._reserve(draft)
             self._lacking = set(draft.sizes) if is_full else lacking
@@ -199,6 +202,9 @@ class Upload:
         self._stored[file.sha256] = file.bytes
         if time.monotonic() - self._reserved_at_s > RESERVE_EVERY_S:
             await self._reserve(self._draft)
+
+    def _staging(self) -> None:
+        self._checksums(sum(one.hashed_bytes for one in self._working), sum(one.size for one in self._working))
 
     def _advance(self, size: int) -> None:
         self._read_bytes = min(self._total_bytes, self._read_bytes + size)  # two nodes may send equal files

@@ -21,8 +21,9 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError
 from crdtkv.wire.subjects import DatacenterNames
 
-#: No further message is requested while so much waits to be read. Each also counts as `MESSAGE_BYTES`.
-WAITING_BYTES = 16 * MIB
+#: No further message is requested while so much waits to be read, in one stream or in all together. Each message also
+#: counts as `MESSAGE_BYTES`.
+WAITING_BYTES, ALL_WAITING_BYTES = 16 * MIB, 48 * MIB
 MESSAGE_BYTES = 1024
 UNUSED_FOR_S = 60.0
 #: A reader without a position gets at least the messages of so many seconds.
@@ -109,7 +110,7 @@ class Tail:
         return js, consumer, pulling
 
     def _has_room(self) -> bool:
-        return self._waiting_bytes < WAITING_BYTES
+        return self._waiting_bytes < min(WAITING_BYTES, ALL_WAITING_BYTES // len(self._config.datacenters))
 
     def _take(self, message: Msg) -> None:
         about = message.metadata

@@ -96,7 +96,7 @@ class Uploads:
         about = _remembered(place / _DESCRIPTION) or self._begin(place)
         os.utime(place)
         paths = [path for path in sorted((place / "db").iterdir()) if not path.name.startswith(("LOG", "LOCK"))]
-        files, deadline_s = [], None
+        files, deadline_s, hashed_bytes = [], None, 0
         checksums: dict[str, str] = {}
         for path in paths:
             found = path.stat()
@@ -105,10 +105,11 @@ class Uploads:
                 if deadline_s is None:
                     deadline_s = time.monotonic() + HASHING_S
                 elif time.monotonic() >= deadline_s:
-                    return about
+                    return {**about, "hashed_bytes": hashed_bytes}
                 with path.open("rb") as file:
                     self._checksums[identity] = hashlib.file_digest(file, "sha256").hexdigest()
             checksums[identity] = self._checksums[identity]
+            hashed_bytes += found.st_size
             files.append({"name": path.name, "bytes": found.st_size, "sha256": checksums[identity]})
         self._checksums = checksums
         write_whole(self._checksums_file, json.dumps(checksums))

@@ -1,15 +1,13 @@
-"""What the `backup` verbs share: opening a backup wherever it is, and showing the progress of a transfer."""
+"""Opens a backup for the `backup` verbs, wherever it is."""
 
 import contextlib
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
-from rich.console import Console
-from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.recovery import recoverable_at
@@ -17,6 +15,7 @@ from crdtkv.backup.repository import LATEST, Repository, is_repository, reposito
 from crdtkv.backup.selection import Purpose, Selected, Selection
 from crdtkv.backup.times import shown_time
 from crdtkv.cli.cluster.backup_times import time_ms_of
+from crdtkv.cli.data.progress import progress_lines, transfer_progress
 from crdtkv.cli.output import complain
 from crdtkv.errors import ConfigError
 from crdtkv.runtime.extras import require
@@ -24,8 +23,6 @@ from crdtkv.runtime.extras import require
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
 
-#: Without a terminal, progress is one line at this interval.
-LINE_EVERY_S = 10.0
 #: How long `--at` waits for the archive.
 ARCHIVED_WITHIN_S = 10.0
 
@@ -59,15 +56,20 @@ def opened(
     at: str | None = None,
     buckets: Collection[str] = (),
     purpose: Purpose = Purpose(),
+    prefix: bytes = b"",
 ) -> Iterator["Backup"]:
-    """Open the backup at one destination, or in directories of copies; with `at`, some `buckets` (all) at that time."""
+    """Open the backup at one destination, or in directories of copies.
+
+    With `at`, it has the data of that time, but only for the keys of some `buckets` (all) that have a `prefix`.
+    """
     require("server")
     from crdtkv.backup.backup_files import backup_in
     from crdtkv.backup.downloading import laid_out
     from crdtkv.backup.replay import replayed
 
+    scanned = progress_lines(lambda count: f"scanning the backup: {count:,} keys")
     if at is None and not any(map(is_repository, places)):
-        with contextlib.closing(backup_in(map(Path, places), name)) as backup:
+        with contextlib.closing(backup_in(map(Path, places), name, scanned)) as backup:
             if name == LATEST:
                 complain(f"the latest backup is {backup.nodes[0].name}")
             yield backup
@@ -84,13 +86,15 @@ def opened(
         if at_ms:
             _wait_for_archive(repository, backups, at_ms)
         chosen = selection.at(backups, at_ms, skips_damage)
+    manifest = repository.filled_in(chosen.backup)
     with contextlib.ExitStack() as stack:
         with transfer_progress("reading") as progress:
-            copies = stack.enter_context(laid_out(repository.destination, chosen.backup, cache, progress, skip))
-        backup = stack.enter_context(contextlib.closing(backup_in([copies], chosen.backup.name)))
+            copies = stack.enter_context(laid_out(repository.destination, manifest, cache, progress, skip))
+        backup = stack.enter_context(contextlib.closing(backup_in([copies], manifest.name, scanned)))
         if chosen.changes:
             with transfer_progress("replaying") as progress:
-                backup = stack.enter_context(replayed(backup, chosen.changes, chosen.at_ms, buckets, progress, skip))
+                replay = replayed(backup, chosen.changes, chosen.at_ms, buckets, prefix, progress, skip)
+                backup = stack.enter_context(replay)
         yield backup
 
 
@@ -117,29 +121,3 @@ def _wait_for_archive(repository: Repository, backups: list[Manifest], at_ms: in
         for one in recoverable_at(repository.destination, backups)
     ):
         time.sleep(0.5)
-
-
-@contextlib.contextmanager
-def transfer_progress(title: str) -> Iterator[Callable[[int, int], None]]:
-    """Show progress on standard error; yield the function that takes the bytes done and the total."""
-    console = Console(stderr=True)
-    if console.is_terminal:
-        columns = TextColumn(title), BarColumn(), DownloadColumn(True), TransferSpeedColumn(), TimeRemainingColumn()
-        with Progress(*columns, console=console, transient=True) as bar:
-            task = bar.add_task(title, total=None)
-            yield lambda done, total: bar.update(task, completed=done, total=total)
-        return
-    told_at_s = time.monotonic()
-
-    def tell(done: int, total: int) -> None:
-        nonlocal told_at_s
-        if time.monotonic() - told_at_s >= LINE_EVERY_S:
-            told_at_s = time.monotonic()
-            complain(f"{title}: {mib(done)} of {mib(total)}")
-
-    yield tell
-
-
-def mib(size: int) -> str:
-    """Return a number of bytes for people."""
-    return f"{size / 2**20:,.1f} MiB"

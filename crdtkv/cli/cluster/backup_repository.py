@@ -15,7 +15,7 @@ from crdtkv.backup.repository import Repository, repository_at
 from crdtkv.backup.retention import Retention
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.uploading import Uploaded
-from crdtkv.cli.cluster.backup_places import mib
+from crdtkv.cli.data.progress import mib, progress_bar
 from crdtkv.cli.options import Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.config.buckets import values_of
@@ -63,7 +63,8 @@ def retention_of(keep: int | None, keep_days: int | None) -> Retention | None:
 
 def remove(repository: Repository, names: list[str], pruning: Pruning | None = None) -> tuple[dict[str, Any], str]:
     """Delete backups, and all unneeded files and changes; return the report for programs and for people."""
-    swept = delete(repository, names, pruning)
+    with progress_bar("deleting", unit="objects", is_transient=True) as progress:
+        swept = delete(repository, names, pruning, progress)
     text = f"deleted {', '.join(names) or 'no backup'}; freed {mib(swept.size)} in {swept.files:,} files"
     if swept.versioned_size:
         text += f"; the bucket keeps {mib(swept.versioned_size)} as old versions until a lifecycle rule expires them"
@@ -178,7 +179,7 @@ def _summary(manifest: Manifest) -> dict[str, Any]:
         "epochs": {node.datacenter: node.epoch for node in oldest_first},
         "nodes": [node.node for node in manifest.nodes],
         "missing_nodes": manifest.missing_nodes,
-        "bytes": sum(manifest.sizes.values()),
+        "bytes": manifest.size,
         "buckets": {name: values_of(bucket.options) for name, bucket in manifest.buckets.items()},
         "omitted_buckets": manifest.omitted_buckets,
     }

@@ -90,7 +90,8 @@ def restore(
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
     purpose = _run(cluster, datacenters, _rebuilding)
-    with cluster_time.following(clock), opened(places, name, cache, allow_incomplete, at, selected, purpose) as backup:
+    data = opened(places, name, cache, allow_incomplete, at, selected, purpose, os.fsencode(prefix))
+    with cluster_time.following(clock), data as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
         find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
         outdated = _run(cluster, datacenters, find_outdated)
@@ -146,13 +147,7 @@ def restore(
         set_aside=set_aside,
         outdated_buckets=_fields(outdated),
     )
-    if set_aside:
-        complain(
-            f"keys that may have newer writes were kept ({set_aside:,} set aside). To get a backed-up value, "
-            "run `crdtkv backup export`, or `crdtkv backup undelete --overwrite`, with its --bucket and --prefix"
-        )
-    elif tally.counts["superseded"]:
-        complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
+    _advise(set_aside, tally)
     exit_on_failures(tally)
     listed.forget()
 
@@ -182,6 +177,16 @@ def abandon(
     if names - ended:
         complain(f"not waiting for a restore: {', '.join(sorted(names - ended))}")
         raise typer.Exit(EXIT_NO)
+
+
+def _advise(set_aside: int, tally: Tally) -> None:
+    if set_aside:
+        complain(
+            f"keys that may have newer writes were kept ({set_aside:,} set aside). To get a backed-up value, "
+            "run `crdtkv backup export`, or `crdtkv backup undelete --overwrite`, with its --bucket and --prefix"
+        )
+    elif tally.counts["superseded"]:
+        complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
 
 
 def _set_aside(tell: Callable[[str], None], key: Key) -> None:

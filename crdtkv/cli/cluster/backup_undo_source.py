@@ -19,6 +19,7 @@ from crdtkv.backup.undo_index import Index, temporary_index
 from crdtkv.cli.cluster.backup_places import opened
 from crdtkv.cli.cluster.backup_repository import utc
 from crdtkv.cli.cluster.backup_times import time_ms_of
+from crdtkv.cli.data.progress import transfer_progress
 from crdtkv.cli.output import complain
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.config.model import ClusterConfig
@@ -75,13 +76,17 @@ class Source:
                         f"the data {RESOLUTION_MS // 1000} s after each time is needed too: {error}"
                     ) from None
             selection = Selection(repository_at(self.places[0]), [self.bucket.name], Purpose(self.identity), complain)
-            index.add_later(selection.entries_after(self.name, end_ms, complain if self.allow_incomplete else None))
+            with transfer_progress("reading later changes") as progress:
+                skip = complain if self.allow_incomplete else None
+                index.add_later(selection.entries_after(self.name, end_ms, skip, progress))
             complain(f"the period is --at {shown_time(start_ms)} --until {shown_time(end_ms)}")
             yield "the changes of that period", lambda work: work.revert(index.changed(), end_ms / 1000)
 
     def _opened(self, cache: Path | None, at: str | None) -> contextlib.AbstractContextManager["Backup"]:
         purpose = Purpose(self.identity)
-        return opened(self.places, self.name, cache, self.allow_incomplete, at, [self.bucket.name], purpose)
+        return opened(
+            self.places, self.name, cache, self.allow_incomplete, at, [self.bucket.name], purpose, self.prefix
+        )
 
     def _load(self, index: Index, cache: Path, position: int, at_ms: int | None) -> int:
         if at_ms is not None:

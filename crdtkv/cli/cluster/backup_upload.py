@@ -5,7 +5,7 @@ import time
 from crdtkv.backup.node_source import silent_source, sources_of
 from crdtkv.backup.repository import Repository
 from crdtkv.backup.uploading import Upload, Uploaded
-from crdtkv.cli.cluster.backup_places import transfer_progress
+from crdtkv.cli.data.progress import byte_lines, transfer_progress
 from crdtkv.cli.output import complain
 from crdtkv.client.client import Client
 from crdtkv.client.internal import clock_of
@@ -41,5 +41,6 @@ async def upload(
         down = [cluster.datacenters[one] for one in datacenters if one not in clients]
         sources += [silent_source(node.name) for one in down for node in one.nodes]
         with transfer_progress("uploading") as progress:
-            work = Upload(repository, chosen, datacenters, sources, buckets, progress, complain)
+            checksums = byte_lines("computing checksums on the nodes")
+            work = Upload(repository, chosen, datacenters, sources, buckets, progress, complain, checksums)
             return await work.run(may_be_incomplete, is_full, may_rename=not name)

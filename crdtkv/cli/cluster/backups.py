@@ -106,6 +106,11 @@ def create(
         listing, kept = await Catalog(clients.values()).create(chosen)
         if kept:
             complain(f"backup {chosen!r} already existed on {kept} of the nodes: those copies were not updated")
+        if listing.copies:
+            complain(
+                f"backup {chosen!r} stays on the nodes' disks, and is lost with them: to store one elsewhere, "
+                "pass s3://BUCKET/PREFIX or DIRECTORY/"
+            )
         return listing
 
     _show(_with_clients(load(config), dc, on_disks), json_output)
@@ -202,9 +207,9 @@ def export(
     """
     if len(set(bucket)) > 1:
         raise InvalidRequest(f"--bucket must name one bucket, not {', '.join(bucket)}: export each to its own file")
-    began = time.monotonic()
-    with following_cluster(config), opened(places, name, cache, allow_incomplete, at, bucket) as backup:
-        entries = backup.select(bucket, os.fsencode(prefix), allow_incomplete)
+    began, start = time.monotonic(), os.fsencode(prefix)
+    with following_cluster(config), opened(places, name, cache, allow_incomplete, at, bucket, prefix=start) as backup:
+        entries = backup.select(bucket, start, allow_incomplete)
         counts = export_entries(noting_expiries(entries, backup.made_at_s), to)
     report(False, time.monotonic() - began, counts)
 

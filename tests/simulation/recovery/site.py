@@ -14,7 +14,7 @@ from pathlib import Path
 
 import yaml
 
-from crdtkv.backup import backup_files, replay
+from crdtkv.backup import backup_files
 from crdtkv.bus.tailing import Tailed
 from crdtkv.client import host
 from crdtkv.client.core.events import LinkDown, LinkUp
@@ -50,7 +50,7 @@ class Sites(dict):
         return together(
             replaced(host, "Connection", functools.partial(Link, self)),
             replaced(archiving, "Tail", functools.partial(Tail, self)),
-            *(replaced(module, "RocksStore", _opened) for module in (backup_files, replay)),
+            replaced(backup_files, "RocksStore", _opened),
         )
 
 

@@ -2,11 +2,13 @@
 
 import os
 import time
+import tracemalloc
 
 import pytest
 
 from crdtkv.archive.accounting import Change
 from crdtkv.archive.ledger import Gap, Ledger, Series
+from crdtkv.backup import archive_objects, segments
 from crdtkv.backup.archive_objects import Archive
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import Manifest, NodeCopy
@@ -134,6 +136,50 @@ def test_a_missing_segment_is_an_error(tmp_path):
     with pytest.raises(StorageError, match="missing"):
         replay(tmp_path, 5.5)
     assert replay(tmp_path, 5.5, print) == ("at3", b"3")
+
+
+@pytest.mark.parametrize("count", [23, 24, 256])
+def test_a_backlog_is_split_into_segments(archive, tmp_path, monkeypatch, count):
+    monkeypatch.setattr(segments, "SEGMENT_BYTES", count)
+    archive.append(archive.ledger(), [Change(ms(9.8), b"x")] * (9 * count + 1))
+    assert archive.ledger().series[-1].segments == 11
+    assert replay(tmp_path, None) == ("at7", b"789" + b"x" * (9 * count + 1))
+
+
+def test_oversized_segments_of_an_earlier_release_are_not_held_in_memory(archive, monkeypatch):
+    for _ in range(8):
+        archive.append(archive.ledger(), [Change(ms(9.8), bytes(40_000))] * 100)
+    monkeypatch.setattr(segments, "SEGMENT_BYTES", 40_000)
+    tracemalloc.start()
+    try:
+        size = sum(len(one.payload) for one in archive.changes(archive.ledger(), ms(9.8), ms(10), lambda *_: None))
+        assert tracemalloc.get_traced_memory()[1] < size / 2 == 16_000_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_pruning_deletes_as_it_lists_and_lists_no_segment_that_stays(archive, tmp_path, monkeypatch):
+    walk, listed, steps = Directory.walk, [], []
+
+    def noted(directory, folder, *bounds):
+        for found in walk(directory, folder, *bounds):
+            listed.extend([found] if folder == "changes" else [])
+            yield found
+
+    monkeypatch.setattr(Directory, "walk", noted)
+    monkeypatch.setattr(archive_objects, "DELETES_QUEUED", 2)
+    archive.prune(BACKUPS[2:], lambda count: steps.append((count, len(listed))))
+    assert (steps, len(listed)) == ([(2, 2), (4, 4), (6, 6)], 6)
+    assert replay(tmp_path, None) == ("at7", b"789")
+
+
+def test_pruning_removes_only_old_partial_files(archive, tmp_path):
+    old, new = (tmp_path / f"changes/tmp{name}.crdtkv-partial" for name in "ab")
+    old.touch()
+    new.touch()
+    os.utime(old, (0, 0))
+    archive.prune(BACKUPS)
+    assert (old.exists(), new.exists()) == (False, True)
 
 
 @pytest.mark.parametrize(

@@ -199,3 +199,8 @@ def test_old_versions_are_not_reported_as_freed(store, bucket, has_versions, fre
     store.has_versions = has_versions
     found, text = remove(Repository(bucket), ["old"])
     assert (found["freed_bytes"], found["versioned_bytes"], "old versions" in text) == (freed, kept, has_versions)
+
+
+def test_a_walk_ends_at_its_bound(store, bucket):
+    store.objects = {f"changes/a@{number}": b"" for number in range(4)}
+    assert [name for name, _ in bucket.walk("changes", "a@", "a@2")] == ["a@0", "a@1"]

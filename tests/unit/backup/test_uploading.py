@@ -266,3 +266,18 @@ def test_only_operators_reach_checkpoints(action: str) -> None:
     for role, passes in ((CLIENT, False), (OPERATOR, True)):
         user = Principal(cluster="main", role=role, name="web", datacenter="")
         assert bool(gate.passed(user, [BackupRequest(1, action, "x")], 0).requests) == passes
+
+
+async def test_checksums_show_their_progress_and_a_list_of_backups_holds_no_files(cluster, monkeypatch):
+    monkeypatch.setattr(backup_uploads, "HASHING_S", 0)
+    sources, steps, repository = [NodeSource("eu-1", cluster.nodes[0].ask, 0, 1000)], [], cluster.repository
+    upload = Upload(repository, "one", ["eu"], sources, BUCKETS, checksums=lambda done, of: steps.append(done / of))
+    made = (await upload.run(may_be_incomplete=True)).manifest
+    assert steps == sorted(steps)
+    assert 0 < steps[1] < steps[-1] == 1
+    [outline] = repository.finished()
+    assert (outline.sizes, outline.size, repository.filled_in(outline)) == ({}, sum(made.sizes.values()), made)
+    repository.forget("one")
+    await cluster.upload("one")
+    with pytest.raises(StorageError, match="was replaced"):
+        repository.filled_in(outline)
