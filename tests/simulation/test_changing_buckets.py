@@ -69,12 +69,12 @@ def test_a_call_has_one_decider_only_if_that_was_named_before_it_began():
     cluster = SimCluster(mixed((), call(0, "get"), incidents=[MOVE], **TWO_SITES))
     cluster.world.connect_clients()
     cluster.world.scheduler.run_until(1.0)
-    calls, outcomes = cluster.users._calls, []
-    calls.read(call(0, "get"), outcomes.append)
+    calls, outcomes = cluster.users._calls, {}
+    calls.read(call(0, "get"), lambda one: outcomes.update(before=one.has_one_decider))
     for version, decider in enumerate((PAUSED, "eu"), 1):
         options = options_of({"conditional_datacenter": decider}, version)
         cluster.monitors.bucket._in_use[Definition(cluster.world.plan.bucket, 0, options)] = None
-    calls.read(call(0, "get"), outcomes.append)
+    calls.read(call(0, "get"), lambda one: outcomes.update(after=one.has_one_decider))
     assert not outcomes
     cluster.world.scheduler.run_until(2.0)
-    assert [outcome.has_one_decider for outcome in outcomes] == [False, True]
+    assert outcomes == {"before": False, "after": True}

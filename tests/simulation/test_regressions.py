@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from crdtkv.node.kernel.calls import WRITE_BYTES
 from crdtkv.node.kernel.events import PeerDown, PeerUp, Received, TopologyChanged
 from crdtkv.wire.node_messages import ReadReplica, Refusal, ReplicaEntry
 from tests.unit.node.one_node import OneNode, identity, to
@@ -60,10 +61,10 @@ def test_geo_replication_calls_do_not_pile_up_behind_a_silent_replica():
     cluster = Receiving()
     cluster.loses = lambda sender, receiver, message: receiver == "eu-3"
     calls = cluster.cores["eu-1"].parts.kernel.calls
-    before = len(calls)
-    for number in range(5):
+    before, calls._lingering_bytes_max = len(calls), 3 * WRITE_BYTES
+    for number in range(10):
         assert cluster.applied(cluster.receive("eu-1", (register(f"k{number}"), put(b"\x01"))))
-    assert len(calls) == before
+    assert len(calls) <= before + 3
 
 
 @pytest.mark.parametrize("reconnects", [False, True])

@@ -12,13 +12,16 @@ from tests.unit.node.one_node import CLIENT, OneNode, identity, to
 
 
 def sharing(share: float, **sections: Any) -> OneNode:
-    return OneNode(repair={"read_share": share}, **sections)
+    node = OneNode(repair={"read_share": share}, **sections)
+    node.sync()  # or its disk would count as stalled
+    return node
 
 
 def followed(node: OneNode, reads: int) -> int:
     """Read at ONE, each time with a pause; return how many reads were followed by one of all."""
     before = node.counters.get("background_reads", 0)
     for number in range(reads):
+        node.sync()
         node.now_s += PAUSE_S
         for replica, request in to(node.get(f"k{number % 50}", level="ONE"), ReadReplica).items():
             node.from_node(str(replica), ReplicaEntry(request.id, None))

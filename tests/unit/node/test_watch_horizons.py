@@ -22,6 +22,7 @@ def write(node, key, *operations):
         event = Event(Dot("eu-2.00", counter), counter)
         entry = entry.merge(entry.delta(operation, [b"v"] if operation == "put" else [], event, None, None))
     node.from_node("eu-2", WriteReplica(1, identity(key), entry.to_bytes(), 0))
+    node.sync()
 
 
 def now_ms(node):

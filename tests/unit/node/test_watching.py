@@ -175,6 +175,7 @@ def test_a_poll_that_has_waited_long_enough_brings_a_cursor_behind_what_was_not_
     watcher.catch_up()
     watcher.ask(wait_ms=10_000)
     write(node, "out:1")
+    node.sync()
     assert node.core.next_timer() is not None
     assert watcher.take(node.wait(9)) == []
     (reply,) = watcher.take(node.wait(2))
