@@ -302,7 +302,9 @@ class Backup(NamedTuple):
         known = self.placements
         for bucket in buckets:
             if bucket not in known and next(self.read([bucket]), None) is None:
-                raise ConfigError(f"the backup has no bucket {bucket!r}: it has {', '.join(sorted(known)) or 'others'}")
+                others = ", ".join(sorted(known)) or "others"
+                hint = "; choose a backup or time from before the drop" if self.generations.get(bucket) else ""
+                raise ConfigError(f"the backup has no bucket {bucket!r}: it has {others}{hint}")
         if not may_be_incomplete and (missing := max(self.missing_writes(buckets).values())):
             if waiting := self.unrestored(buckets):
                 raise ConfigError(

@@ -36,6 +36,7 @@ from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.for_each import for_each
 from crdtkv.client.internal import executor_of
 from crdtkv.client.scanning import PAGE_ROWS
+from crdtkv.crdt.board import Board
 from crdtkv.crdt.cutoffs import FOREVER, covered_by, cutoff_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
@@ -76,16 +77,16 @@ class Compared(NamedTuple):
     kept: set[bytes]
     doubted: set[bytes]
     behind: set[bytes]
-    #: Those that have any entry, and those whose merge `may_undo_removes`.
+    #: Those that have any entry, and those whose merge may be wrong, with the reason.
     stored: set[bytes]
-    mixed: set[bytes]
+    mixed: dict[bytes, str]
     #: The contexts of the entries that differ from the backup.
     seen: dict[bytes, CausalContext]
 
     @classmethod
     def nothing(cls) -> "Compared":
         """Return no keys."""
-        return cls(set(), set(), set(), set(), set(), {})
+        return cls(set(), set(), set(), set(), {}, {})
 
 
 def has_ended(saved: Entry) -> bool:
@@ -124,13 +125,44 @@ def may_be_later_life(present: Entry, saved: Entry) -> bool:
     return present.type_tag not in SINGLE_VALUES and are_unrelated(present.context, saved.context)
 
 
-def may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> bool:
+def doubt_about(present: Entry, saved: Entry, may_be_other_life: bool) -> str:
+    """Return why a merge may differ from the backup followed by the newer writes; "" if it cannot."""
+    if present.type_tag in SINGLE_VALUES:
+        return "changed since, perhaps without seeing the backed-up value" if _may_have_forked(present, saved) else ""
+    if present.context.descends(saved.context) or has_ended(saved):
+        return ""
+    if _may_undo_removes(present, saved, may_be_other_life):
+        return "merged with other writes, so removed parts may be back"
+    return "merged with other writes to the same parts" if _alters_newer_parts(present, saved) else ""
+
+
+def _may_have_forked(present: Entry, saved: Entry) -> bool:
+    """Judge a single value. A conditional write covers all lower ranks, so its context cannot show what it has read."""
+    seen, backed_up = present.context, saved.context
+    if backed_up.descends(seen) or are_unrelated(seen, backed_up):
+        return False
+    if seen.descends(backed_up):
+        return not present.is_tombstone and differ_in_rank(seen, backed_up)
+    return not (present.is_tombstone and has_ended(saved))
+
+
+def _alters_newer_parts(present: Entry, saved: Entry) -> bool:
+    """Return whether a merge changes a member or field that was assigned, and not only incremented."""
+    if present.type_tag not in _WITH_REMOVES or saved.context.descends(present.context):
+        return False
+    state, now_s = present.state, cluster_time.now_s()
+    before, after = content_at(present, now_s), content_at(present.merge(saved), now_s)
+    altered = [place for place in before.parts if not before.agrees(after, place)]
+    if isinstance(state, Board):
+        return any(state.scores[place.member].sets for place in altered)
+    return any(place.path[-2:-1] != ("counter",) for place in altered)
+
+
+def _may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> bool:
     """Return whether a merge may undo a remove, delete or expiry that has not seen the other side.
 
     That cannot be ruled out for a key that has gone on from an earlier version, or may be of another life.
     """
-    if present.type_tag in SINGLE_VALUES or present.context.descends(saved.context) or has_ended(saved):
-        return False
     if not are_unrelated(present.context, saved.context):
         return not saved.context.descends(present.context)
     if may_be_other_life:
@@ -211,12 +243,12 @@ async def compare_in(
             continue
         present = Entry.from_bytes(encoded)
         found.seen[identity] = found.seen.get(identity, EMPTY).merge(present.context)
+        if doubt := doubt_about(present, entry, bucket in since.restored or bucket in since.forgotten_ms):
+            found.mixed[identity] = doubt
         if is_behind(present, entry):
             found.behind.add(identity)
         elif has_ended(entry):
             continue
-        if may_undo_removes(present, entry, bucket in since.restored or bucket in since.forgotten_ms):
-            found.mixed.add(identity)
         if since.may_have_forked and may_share_dots(present.context, entry.context):
             (found.doubted if present == cluster_time.visible(entry) else found.kept).add(identity)
         elif _must_stay(present, entry, bucket, since, merges_all):

@@ -86,7 +86,7 @@ class Restore:
     """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket.
 
     If it `merges_all`, it also merges keys that were replaced since the backup. `sets_aside` gets each key that may
-    lack writes of the backup afterwards, and `doubts` each one that may show something deleted, with the reason.
+    lack writes of the backup afterwards, and `doubts` each other one that may be wrong, with the reason.
     """
 
     def __init__(
@@ -163,6 +163,8 @@ class Restore:
         alone: list[tuple[bytes, Entry]] = []
         together: list[tuple[bytes, Entry]] = []
         for identity, entry in page.entries:
+            if identity in mixed and identity not in kept:
+                self._doubts(parse_identity(identity), mixed[identity])
             if identity in ended and identity not in behind:
                 self._skip(entry, "expired")
                 continue
@@ -174,15 +176,16 @@ class Restore:
                 alone.append((identity, entry))
             else:
                 together.append((identity, entry))
-                self._list_if_uncertain(identity, identity in stored, identity in mixed)
+                if identity not in stored and identity.startswith(self._without_deletes):
+                    self._doubts(parse_identity(identity), "brought back, but may have been deleted since the backup")
         outcomes = await self._outcomes(together) if together else []
         for outcome, count in Counter(filter(None, outcomes)).items():
             self._tally.count(outcome, count)
         alone += [found for found, outcome in zip(together, outcomes, strict=True) if not outcome]
         await for_each(alone, self._restore_alone, min(KEYS_AT_ONCE, len(alone)))
         if not self._merges_all:
-            merged = zip(together, outcomes, strict=True)
-            changed = [found for found, outcome in merged if outcome in (WRITTEN, "") or found[0] not in stored]
+            merged, current = zip(together, outcomes, strict=True), stored - behind
+            changed = [found for found, outcome in merged if outcome in (WRITTEN, "") or found[0] not in current]
             await self._list_races(changed, compared)
 
     async def _list_races(self, merged: list[tuple[bytes, Entry]], before: Compared) -> None:
@@ -191,14 +194,8 @@ class Restore:
         for bucket, clients, saved in self._by_bucket(merged):
             serving = [client for client in clients if not client.topology.restores.refuses(bucket)]
             raced.update(*await asyncio.gather(*(written_since(one, saved, before, RESTORE_S) for one in serving)))
-        for identity in sorted(raced - before.mixed):
+        for identity in sorted(raced - before.mixed.keys()):
             self._doubts(parse_identity(identity), "written during its restore, so replaced values may be back")
-
-    def _list_if_uncertain(self, identity: bytes, is_stored: bool, is_mixed: bool) -> None:
-        if is_mixed:
-            self._doubts(parse_identity(identity), "merged with other writes, so removed parts may be back")
-        elif not is_stored and identity.startswith(self._without_deletes):
-            self._doubts(parse_identity(identity), "brought back, but may have been deleted since the backup")
 
     def _put_aside(self, identity: bytes) -> None:
         self.set_aside += 1

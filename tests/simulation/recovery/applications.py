@@ -106,8 +106,12 @@ class Applications:
         bucket, number = self.clients[self.home_of(key)].bucket(key.bucket), next(self._numbers)
         handle, now_s = bucket.of_type(key.type, key.name), self._machine.now_s
         expiry = {EXPIRY: HOUR_S * (math.ceil(now_s / HOUR_S) + self._random.choice((0, 0, 0, 30)))}
+
+        def added(state):
+            return state | {VALUE: state.get(VALUE, 0) + number}
+
         if key.bucket == "locks":
-            yield lambda: bucket.modify(key.name, lambda _: number, default=0), lambda _: {VALUE: number}
+            yield lambda: bucket.modify(key.name, lambda old: old + number, default=0), added
         elif deletes and key.type != "bcounter":
             yield handle.delete, lambda _: {}
         elif key.bucket == "cache":
@@ -115,7 +119,7 @@ class Applications:
         elif key.type == "register":
             yield lambda: handle.put(number), lambda _: {VALUE: number}
         elif key.type.endswith("counter"):
-            yield lambda: handle.increment(number), lambda state: state | {VALUE: state.get(VALUE, 0) + number}
+            yield lambda: handle.increment(number), added
         else:
             yield self._change_of_a_part(key, bucket, handle, number)
         if key.bucket == "sessions":
@@ -127,6 +131,8 @@ class Applications:
             return lambda: handle.lww(name).put(number), lambda state: state | {name: number}
         if key.is_big:
             board, name = bucket.big_board(key.name[:-7]), _player(int(key.name[-2:], 16), number % 4)
+            if number % 3 == 0:
+                return lambda: board.set_many({name: number}), lambda state: state | {name: number}
             return lambda: board.increment(name, number), lambda state: state | {name: state.get(name, 0) + number}
         members = visible(self._model.histories[key][-1].states[0], self._machine.now_s)
         if members and key.bucket != "sessions" and self._random.random() < 0.4:
