@@ -22,8 +22,10 @@ from unittest import mock
 import typer
 
 from crdtkv.backup.destination import Directory
+from crdtkv.backup.manifest import Manifest
 from crdtkv.cli import app
 from crdtkv.client import host
+from crdtkv.config import loader
 from crdtkv.errors import CrdtkvError
 from crdtkv.runtime import clock, suspension
 from crdtkv.sim.actors.virtual_loop import VirtualLoop
@@ -132,6 +134,8 @@ class Machine:
                 replaced(host, "SystemRandom", lambda: Random(random.random())),
                 replaced(os, "fsync", lambda _: None),
                 replaced(Directory, "_write", write_dated),
+                replaced(loader, "parse", functools.cache(loader.parse)),
+                replaced(Manifest, "from_json", functools.cache(Manifest.from_json)),
                 replaced(logging.Logger, "handle", lambda *_: None),
                 replaced(sys, "stdin", io.StringIO()),
                 *(replaced(sys, name, _Output(name, self.note)) for name in ("stdout", "stderr")),
