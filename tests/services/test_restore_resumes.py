@@ -27,10 +27,10 @@ async def test_an_interrupted_restore_sends_only_the_rest(tmp_path: Path, monkey
         (copy,) = (await run("backup", "create", "resumed", "--json", cwd=first.directory)).json
     restore_page, sent = restoring.Restore._restore_page, []
 
-    async def interrupted(self: restoring.Restore, page: Page) -> None:
+    async def interrupted(self: restoring.Restore, page: Page, *more) -> None:
         if len(sent) >= 100:
             raise crdtkv.Unavailable(1, 0)
-        await restore_page(self, page)
+        await restore_page(self, page, *more)
         sent.extend(page.entries)
 
     monkeypatch.setattr(restoring.Restore, "_restore_page", interrupted)
