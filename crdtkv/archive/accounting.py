@@ -126,6 +126,10 @@ class Round:
         if until_ms > from_ms + RESOLUTION_MS:
             self._ledger.delays = with_gap(self._ledger.delays, Gap(from_ms + RESOLUTION_MS, until_ms, cause))
 
+    def _roll_back(self, source: Source) -> None:
+        rollback = Rollback(source.heard_ms, self._now_ms, source.datacenter, self._sizes, source.has_backlog)
+        self._ledger.rollbacks = [*self._ledger.rollbacks, rollback][-GAPS_MAX:]
+
     def _set_back(self) -> None:
         """Give up the times that will occur again."""
         ledger, now_ms = self._ledger, self._now_ms
@@ -145,7 +149,12 @@ class Round:
             cause = "a data center was added or removed" if ledger.memberships else "the archive had not begun"
             self._lose(ledger.until_ms, cause)
             ledger.memberships = {name: ledger.memberships.get(name, 0) for name in sorted(names)}
-            ledger.sources = {node: one for node, one in ledger.sources.items() if one.datacenter in names}
+            removed = [
+                ledger.sources.pop(node) for node, one in [*ledger.sources.items()] if one.datacenter not in names
+            ]
+            if any(source.has_backlog for source in removed):
+                for source in removed:
+                    self._roll_back(source)
         for name in ledger.memberships:
             if reports := {node: one for node, one in self.reports.items() if one.datacenter == name}:
                 self._follow_nodes(name, reports)
@@ -167,8 +176,7 @@ class Round:
                 continue
             report = reports[node]
             if any(report.runs.get(run, 0) < count for run, count in source.runs.items()):
-                rollback = Rollback(source.heard_ms, self._now_ms, datacenter, self._sizes)
-                ledger.rollbacks = [*ledger.rollbacks, rollback][-GAPS_MAX:]
+                self._roll_back(source)
                 self._lose(source.until_ms, f"{node} has an older or an empty disk")
                 source.chain, source.subjects = report.chain, {}
             elif report.chain != source.chain:
@@ -178,9 +186,10 @@ class Round:
                 source.chain, source.subjects = report.chain, {}
             source.runs = dict([*report.runs.items()][-1:])
             source.heard_ms, source.silent_ms, source.is_absent = self._now_ms, 0, False
-            others = [name for name in ledger.memberships if name != datacenter and ledger.datacenter in (None, name)]
-            replicated_ms = min([report.replicated_ms.get(name, 0) for name in others], default=report.now_ms)
-            source.replicated_ms = max(source.replicated_ms, replicated_ms)
+            peers = {name: report.replicated_ms.get(name, 0) for name in ledger.memberships if name != datacenter}
+            archived = [at_ms for name, at_ms in peers.items() if ledger.datacenter in (None, name)]
+            source.replicated_ms = max(source.replicated_ms, min(archived, default=report.now_ms))
+            source.has_backlog = any(at_ms < report.now_ms - RESOLUTION_MS for at_ms in peers.values())
 
     def _follow_buckets(self) -> None:
         ledger, reports = self._ledger, self.reports.values()

@@ -18,10 +18,16 @@ class Fork(NamedTuple):
 
     end_ms: int
     survivors: list[str]
+    #: Those that went back with writes that they had yet to replicate.
+    ahead: list[str]
 
     def concerns(self, bucket: BucketConfig) -> bool:
-        """Return whether no survivor stores a bucket."""
-        return not any(map(bucket.placement.includes, self.survivors))
+        """Return whether the survivors may lack writes of a bucket."""
+        return self.has_backlog_of(bucket) or not any(map(bucket.placement.includes, self.survivors))
+
+    def has_backlog_of(self, bucket: BucketConfig) -> bool:
+        """Return whether a survivor stores a bucket, but may have been behind."""
+        return all(any(map(bucket.placement.includes, names)) for names in (self.ahead, self.survivors))
 
 
 def forks_in(ledger: Ledger) -> Iterator[Fork]:
@@ -31,7 +37,8 @@ def forks_in(ledger: Ledger) -> Iterator[Fork]:
         nodes, until_ms = Counter(one.datacenter for one in silent), min([one.until_ms for one in silent], default=0)
         survivors = [name for name, size in sizes.items() if 2 * nodes[name] <= size]
         if len(survivors) < len(sizes) and not any(at_ms < one.from_ms < until_ms for one in ledger.rollbacks):
-            yield Fork(min(at_ms + RESOLUTION_MS, until_ms), survivors)  # with the writes since the last reports
+            end_ms = min(at_ms + RESOLUTION_MS, until_ms)  # with the writes since the last reports
+            yield Fork(end_ms, survivors, sorted({one.datacenter for one in silent if one.had_backlog} - {*survivors}))
 
 
 def branch_of(ledger: Ledger, began_ms: int, selected: Collection[str]) -> Ledger:

@@ -23,13 +23,14 @@ class Gap(NamedTuple):
 
 
 class Rollback(NamedTuple):
-    """A node that was silent for a period, and came back with an older or an empty disk."""
+    """A node that was silent for a period, and came back with an older or an empty disk, or was given up."""
 
     from_ms: int
     until_ms: int
     datacenter: str
     #: How many nodes each data center had then.
     sizes: dict[str, int]
+    had_backlog: bool = False
 
 
 class Position(NamedTuple):
@@ -67,6 +68,8 @@ class Source(BaseModel):
     until_ms: int
     heard_ms: int
     replicated_ms: int = 0
+    #: Whether, at its last report, another data center lacked writes that were older than the resolution.
+    has_backlog: bool = False
     #: For how long the archiver has been asking it in vain.
     silent_ms: int = 0
     is_absent: bool = False

@@ -4,6 +4,7 @@ A schedule or an archiver may back up a cluster that has begun on empty disks, o
 backups show only that enough disks were exchanged for that. So this is a reason to ask, and lapses after two days.
 
 Nodes that go back to snapshots together with all their witnesses keep their disks' names. Only an archiver sees that.
+It also sees whether a data center was lost with a backlog, which a fill from the others does not repair.
 """
 
 from collections.abc import Iterator, Sequence
@@ -42,6 +43,9 @@ def emptied_in(line: Timeline, timelines: Sequence[Timeline]) -> Iterator[Emptie
             for name, one in before.buckets.items()
             if _may_be_lost(one.options, before, after) or any(fork.concerns(one.options) for fork in forks)
         ]
+        for name in before.buckets.keys() - newest.dropped_buckets:
+            if any(fork.has_backlog_of(before.buckets[name].options) for fork in forks):
+                repaired.discard(name)
         if buckets := [name for name in lost if name not in repaired]:
             yield Emptied(before, buckets)
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from crdtkv.archive.accounting import SKEW_MS
 from crdtkv.archive.ledger import BucketState, Ledger
 from crdtkv.archive.messages import entries_in
-from crdtkv.archive.spans import Base, Span, obstacle_at, replay_from_ms, spans_of
+from crdtkv.archive.spans import Base, Span, is_current, obstacle_at, replay_from_ms, spans_of
 from crdtkv.backup.archive_objects import Archive, bases_of, ledgers_at
 from crdtkv.backup.destination import Destination
 from crdtkv.backup.manifest import Manifest
@@ -25,8 +25,11 @@ class Recoverable(NamedTuple):
 
     @property
     def from_ms(self) -> int:
-        """Where a replay begins."""
-        return replay_from_ms(self.ledger, self.base) if self.spans else self.base.began_ms - SKEW_MS
+        """Where a replay begins. A backup may lack the backlog of a data center that it does not cover."""
+        exact_ms, early_ms = replay_from_ms(self.ledger, self.base), self.base.began_ms - SKEW_MS
+        if self.spans:
+            return exact_ms
+        return min(exact_ms, early_ms) if is_current(self.ledger, self.base, 0) else early_ms
 
     def buckets_at(self, at_ms: int) -> dict[str, BucketState]:
         """Return the buckets at a time."""

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from crdtkv.archive.forks import Fork
 from crdtkv.archive.identity import Identity
 from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, timelines, undeleting
 from crdtkv.backup.manifest import Manifest
@@ -59,6 +60,10 @@ def latest_follows_an_unnoticed_rollback():
     return replaced(timelines, "forks_in", lambda *_: ())
 
 
+def latest_omits_the_backlog_of_a_lost_datacenter():
+    return replaced(Fork, "has_backlog_of", lambda *_: False)
+
+
 def undo_writes_nothing():
     return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
 
@@ -74,6 +79,7 @@ BUGS = {
     restore_ignores_later_writes: (["disaster"], "restore"),
     restore_omits_deletes: (["snapshots"], "snapshots, then restore"),
     latest_follows_an_unnoticed_rollback: (["snapshots"], "snapshots, then restore"),
+    latest_omits_the_backlog_of_a_lost_datacenter: (["lost_datacenter"], "restore --at latest"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
 }
 

@@ -200,24 +200,32 @@ class Story:
         self._rebuild(BUCKETS, deaths_s, lambda awaits: setattr(self.oracle, "site", self._started(REAL, awaits)))
 
     def lost_datacenter(self):
-        """Lose the disks of `eu`, with or without its NATS, and restore what only it had."""
+        """Lose the disks of `eu`, with or without its NATS, and restore what only it had, perhaps a backlog."""
         site, is_alone = self.site, self.shape.datacenters == 1
         self._catch_up()
         self._hold()
         self.oracle.settle()
+        has_backlog = self.is_archived and not is_alone and self.random.random() < 0.4
+        if has_backlog:
+            site.nats.cut("us", "eu", is_cut=True)
+            self._work()
+            self._hold()
+            self.machine.sleep(ARCHIVED_S + 1)
         for node in site.nodes_in("eu"):
             site.retire(node)
 
         def start(awaits):
-            if awaits and not is_alone:
+            if has_backlog or (awaits and not is_alone):
                 site.retire_datacenter("eu")
+            if has_backlog:
+                site.nats.heal()
             site.nats._awaits_restore = awaits
             for node in site.nodes_in("eu"):
                 site.reinstall(node)
             if self.random.random() < 0.5:
                 self._accept_losses()
 
-        self._rebuild(BUCKETS if is_alone else ["invoices"], [], start)
+        self._rebuild(BUCKETS if is_alone or has_backlog else ["invoices"], [], start)
 
     def snapshots(self):
         """Put back the disk of one node, or those of all, whose data centers took their snapshots hours apart."""

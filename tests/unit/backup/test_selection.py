@@ -4,6 +4,7 @@ import pytest
 
 from crdtkv.archive.identity import Identity
 from crdtkv.archive.ledger import BucketState, Gap, Ledger, Rollback, Series, Source
+from crdtkv.archive.spans import Base
 from crdtkv.backup.archive_objects import Archive, bases_of
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import BucketCopy
@@ -149,6 +150,19 @@ def test_a_backup_after_a_rollback_that_only_the_archiver_saw_is_not_the_latest(
     with pytest.raises(ConfigError, match=r"rolled back.*before that, pass --name at1"):
         latest(repository, REBUILDING)
     assert Pruning(repository, Retention(), 1e9).expired == []
+
+
+def test_a_fill_from_a_survivor_does_not_make_up_for_a_backlog(stored):
+    lost = Rollback(ms(2), ms(3), "eu", FOUR | {"us": 1})
+    repository = stored(of(REAL, 1), of(REAL, 6, ["orders"]), ledger=rolled_back([lost] * 4))
+    assert latest(repository, REBUILDING) == "at6"
+    stored(ledger=rolled_back([lost] * 3 + [lost._replace(had_backlog=True)]))
+    with pytest.raises(ConfigError, match="before that, pass --name at1"):
+        latest(repository, REBUILDING)
+
+
+def test_a_replay_includes_the_backlog_that_a_backup_of_the_survivors_lacks():
+    assert Recoverable(None, archived(3), Base("us", ms(2), ms(5), ms(5)), []).from_ms <= ms(2)
 
 
 @pytest.mark.parametrize("disks", ["abij", "a", "abcdefg"], ids=["two replaced", "shrunk", "grown"])
