@@ -77,13 +77,13 @@ async def test_a_scan_of_few_keys_needs_no_request_per_partition_and_keeps_ring_
 
 
 async def test_a_scan_with_a_small_limit_asks_for_more_after_each_partition_without_live_keys(eu, monkeypatch):
-    read, sizes = scanning._read_partition, []
+    read, sizes = scanning._read_from, []
 
-    def counted(executor, partition, extent, after, page_rows, *more):
-        sizes.append(page_rows)
-        return read(executor, partition, extent, after, page_rows, *more)
+    def counted(executor, start, *more):
+        sizes.append(start.page_rows)
+        return read(executor, start, *more)
 
-    monkeypatch.setattr(scanning, "_read_partition", counted)
+    monkeypatch.setattr(scanning, "_read_from", counted)
     assert [key async for key, _ in eu.session().scan("ranged:03-", limit=1)] == []
     assert (sizes[:2], sizes[-1]) == ([1, 2], scanning.PAGE_ROWS)
 
