@@ -38,23 +38,26 @@ def emptied_in(line: Timeline, timelines: Sequence[Timeline]) -> Iterator[Emptie
         if not newest.identity.has_other_life_than(before.identity):
             repaired.difference_update(before.restored_buckets or ())
         forks = [one for one in line.forks if before.period_ms[0] < one.end_ms <= after.period_ms[0]]
-        lost = [
-            name
-            for name, one in before.buckets.items()
-            if _may_be_lost(one.options, before, after) or any(fork.concerns(one.options) for fork in forks)
-        ]
-        for name in before.buckets.keys() - newest.dropped_buckets:
-            if any(fork.has_backlog_of(before.buckets[name].options) for fork in forks):
-                repaired.discard(name)
-        if buckets := [name for name in lost if name not in repaired]:
-            yield Emptied(before, buckets)
+        # An archiver that is down, or waits for a backup, has yet to record the fork.
+        ahead = [name for name, at_ms in line.backlogs_ms.items() if at_ms <= after.period_ms[0]]
+        lost = []
+        for name, one in before.buckets.items():
+            is_new = _has_new_disks(one.options, before, after)
+            is_emptied = bool(is_new) and all(is_new.values())
+            has_backlog = len(one.options.datacenters or ()) != 1 and any(map(is_new.get, ahead))
+            if has_backlog or any(fork.has_backlog_of(one.options) for fork in forks):
+                lost += [] if name in newest.dropped_buckets else [name]
+            elif name not in repaired and (is_emptied or any(fork.concerns(one.options) for fork in forks)):
+                lost.append(name)
+        if lost:
+            yield Emptied(before, lost)
 
 
-def _may_be_lost(bucket: BucketConfig, before: Manifest, after: Manifest) -> bool:
+def _has_new_disks(bucket: BucketConfig, before: Manifest, after: Manifest) -> dict[str, bool]:
     """Return whether each data center of a bucket has exchanged all its disks, or as many as a key has replicas."""
-    factors, is_lost = {node.datacenter: node.replication_factor for node in after.nodes}, []
+    factors, found = {node.datacenter: node.replication_factor for node in after.nodes}, {}
     for name in filter(bucket.placement.includes, before.identity.disks.keys() & after.identity.disks):
         old, new = {*before.identity.disks[name]}, {*after.identity.disks[name]}
         exchanged = min(len(old - new), len(new - old))
-        is_lost.append(old.isdisjoint(new) or exchanged >= (bucket.replication_factor or factors[name]))
-    return bool(is_lost) and all(is_lost)
+        found[name] = old.isdisjoint(new) or exchanged >= (bucket.replication_factor or factors[name])
+    return found

@@ -36,6 +36,8 @@ class Timeline:
     last_ms: int = 0
     archived_ms: int = 0
     forks: list[Fork] = field(default_factory=list)
+    #: The data centers that had a replication backlog when an archiver last heard from them, with that time.
+    backlogs_ms: dict[str, int] = field(default_factory=dict)
 
     def newest(self, at_ms: float = math.inf) -> Manifest:
         """Return the newest backup, preferring a complete one from before a time."""
@@ -87,6 +89,7 @@ def timelines_of(manifests: Iterable[Manifest], ledgers: Sequence[Ledger] = ()) 
             line = entered(ledger.cluster, ledger.identity, ledger.identified_ms, ledger.polled_ms)
             line.archived_ms = max(line.archived_ms, ledger.polled_ms)
             line.forks += forks_in(ledger)
+            line.backlogs_ms |= {one.datacenter: one.heard_ms for one in ledger.sources.values() if one.has_backlog}
     for one in sorted(manifests, key=lambda one: one.order, reverse=True):  # the newer, the more is recorded
         # An archive of release 0.5.0 has no identity, but no cluster can change all its disks without a gap in it.
         spans = [span for ledger in ledgers if (base := one.as_base(ledger)) for span in spans_of(ledger, base, 0)]

@@ -7,7 +7,6 @@ import time
 
 import pytest
 
-from crdtkv.archive.forks import Fork
 from crdtkv.archive.identity import Identity
 from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, timelines, undeleting
 from crdtkv.backup.manifest import Manifest
@@ -61,7 +60,7 @@ def latest_follows_an_unnoticed_rollback():
 
 
 def latest_omits_the_backlog_of_a_lost_datacenter():
-    return replaced(Fork, "has_backlog_of", lambda *_: False)
+    return replaced(selection, "emptied_in", lambda *_: ())
 
 
 def undo_writes_nothing():
@@ -79,7 +78,7 @@ BUGS = {
     restore_ignores_later_writes: (["disaster"], "restore"),
     restore_omits_deletes: (["snapshots"], "snapshots, then restore"),
     latest_follows_an_unnoticed_rollback: (["snapshots"], "snapshots, then restore"),
-    latest_omits_the_backlog_of_a_lost_datacenter: (["lost_datacenter"], "restore --at latest"),
+    latest_omits_the_backlog_of_a_lost_datacenter: (["lost_datacenter"], "restore of a backlog"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
 }
 

@@ -225,7 +225,19 @@ class Story:
             if self.random.random() < 0.5:
                 self._accept_losses()
 
-        self._rebuild(BUCKETS if is_alone or has_backlog else ["invoices"], [], start)
+        lost_s, backup = self.now_s, self.oracle.backups[-1]
+        self._rebuild(BUCKETS if is_alone else ["invoices"], [], start)
+        if has_backlog:
+            self._restore_backlog(lost_s, backup)
+
+    def _restore_backlog(self, lost_s, backup):
+        """Restore the shared buckets, which were filled by the survivor, and have been backed up since."""
+        shared = [name for name in BUCKETS if name != "invoices"]
+        words = "restore", "--at", "latest", *(f"--bucket={name}" for name in shared)
+        if (done := self.oracle.run(*words)).code:
+            done = self.oracle.must(*words, "--name", backup.name)
+        self.oracle.recovered("restore of a backlog", done, lost_s, lambda _: (lost_s, lost_s), shared)
+        self.oracle.must("create")
 
     def snapshots(self):
         """Put back the disk of one node, or those of all, whose data centers took their snapshots hours apart."""
