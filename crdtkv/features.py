@@ -97,6 +97,8 @@ class Features:
 
         #: Other data centers witness a node's position, and a restored disk is judged bucket by bucket.
         self.rollbacks = version >= 6
+        #: Nodes tell a standby whether an archiver runs, so archives need not be rewritten (`backup.archive_layout`).
+        self.archive_format_2 = version >= 6
         #: A range may ask for the keys whose expired values still take space.
         self.expired_ranges = version >= 6
         #: Nodes report when writes do not reach them (`wire.staleness`).

@@ -4,9 +4,10 @@ Entries are states, so a backup merged with the entries that nodes have read up 
 
 - `ledger`: what an archive has, and what it lacks.
 - `accounting`: keeps the ledger, by comparing the messages with the nodes' reports.
+- `excerpts`, `schedule`: what is stored of the ledger, and when.
 - `spans`: the times that a ledger and a backup can recover.
 - `messages`: the entries in a message.
 
-This package is pure. `operations.archiving` is the archiver, `backup.archive_objects` the stored form, and
+This package is pure. `operations.archiving` is the archiver, `backup.archive_layout` the stored form, and
 `backup.recovery` and `backup.replay` read it.
 """

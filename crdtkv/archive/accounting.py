@@ -47,6 +47,8 @@ class Report(BaseModel):
     disks: list[str]
     chain: int
     runs: dict[str, int] = {}
+    #: The runs of archivers that it has just heard from.
+    archivers: list[str] = []
     is_whole: bool
     subjects: dict[str, Sent]
     now_ms: int
@@ -269,13 +271,14 @@ class Round:
         lost_ms = max([ledger.lost_until_ms, *(history[-1].at_ms for history in ledger.buckets.values() if history)])
         if (
             last is None
-            or last.run != ledger.run
+            or (last.run, last.format) != (ledger.run, ledger.format)
             or not last.began_ms - RESOLUTION_MS <= now_ms < last.began_ms + SERIES_MS
             or _SET_BACK in self.causes
             or any(last.replicated_ms.get(name, 0) <= lost_ms < at_ms for name, at_ms in replicated_ms.items())
         ):
             times = {"began_ms": now_ms, "first_ms": now_ms, "last_ms": now_ms}
             last = Series(number=last.number + 1 if last else 1, run=ledger.run, replicated_ms=replicated_ms, **times)
+            last.format = ledger.format
             ledger.series.append(last)
         last.first_ms, last.last_ms = min([last.first_ms, *times_ms]), max([last.last_ms, now_ms, *times_ms])
 

@@ -93,17 +93,21 @@ class Series(BaseModel):
     replicated_ms: dict[str, int]
     segments: int = 0
     size: int = 0
+    format: Literal[1, 2] = 1
 
 
 class Ledger(BaseModel):
     """The archive of the buckets that a `datacenter` stores, or of all. `run` is the archiver that may write it."""
 
-    format: Literal[1] = 1
+    format: Literal[1, 2] = 1
     cluster: Name
     datacenter: Name | None = None
     run: str = ""
     #: When that archiver last wrote it.
     written_ms: int = 0
+    #: In format 2: the numbers of the last summary, and of the last object of a series.
+    summary: int = 0
+    serial: int = 0
     #: The one cluster that it has followed since `identified_ms`. If it `is_inherited` from release 0.5.0, it may have
     #: followed others before.
     identity: Identity = Identity()

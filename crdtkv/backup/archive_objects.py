@@ -1,80 +1,109 @@
-"""`Archive`: the objects of one archive at the destination of its backups.
+"""`Archive`: reads one archive at the destination of its backups; `archive_layout` names its objects.
 
-| key | object |
-|---|---|
-| `changes/ARCHIVE@SERIES-RUN-NUMBER` | a *segment* with changes (`segments`); never rewritten |
-| `archives/ARCHIVE.json.gz` | the ledger, which counts the segments; replaced after each of them |
-| `archives/ARCHIVE.floor` | the time before which changes may have been pruned; written before they are |
-
-`ARCHIVE` is `CLUSTER` or `CLUSTER.DATACENTER`. A further cluster of that name (`timelines`) adds `~` and a digest.
-
-Only an archiver writes the ledger, and only pruning raises the floor, so neither needs a lock. Each archiver run has
-its own segments. So if two overlap for a moment, the ledger of either one is true.
+The ledger is the newest intact summary, continued by the last intact excerpt of each series since. So a summary only
+saves reading, and a lost segment costs only the times that need its changes.
 """
 
 import contextlib
 import gzip
 import io
-import re
 import tempfile
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
-from itertools import chain, islice
-from typing import TypeVar
+from itertools import islice
 
 import cbor2
 
-from crdtkv.archive.accounting import SERIES_MS, SKEW_MS, Change
-from crdtkv.archive.ledger import Ledger, Series
+from crdtkv.archive.accounting import SKEW_MS, Change
+from crdtkv.archive.excerpts import continued
+from crdtkv.archive.ledger import Ledger, Series, with_gap
 from crdtkv.archive.spans import Base
-from crdtkv.backup.destination import PARTIAL, PARTIAL_PREFIX, Destination, MissingObject, UnreadableObject
+from crdtkv.backup.archive_layout import FLOOR, Layout, Numbered, names_at, numbered_in
+from crdtkv.backup.destination import Destination, MissingObject, Stored, UnreadableObject
 from crdtkv.backup.manifest import Manifest
-from crdtkv.backup.repository import ARCHIVES, RESERVED_S, Skip, Swept
-from crdtkv.backup.segments import changes_in, segments_of, spool, unpack
+from crdtkv.backup.repository import ARCHIVES, Skip
+from crdtkv.backup.segments import compressed, items_in, spool, unpack
+from crdtkv.backup.series_index import Segment, SegmentName, names_in, segments_in
 from crdtkv.errors import StorageError
 
-T = TypeVar("T")
-
-CHANGES = "changes"
 OBJECTS_AT_ONCE = 8
-DELETES_QUEUED = 1000
-_LEDGER = ".json.gz"
+_UNUSABLE = MissingObject, UnreadableObject
 
 
 class Archive:
-    """One archive. Methods block, and raise `StorageError` if the destination fails or an object is damaged."""
+    """One archive. Methods block, and raise `StorageError` if the destination fails or a needed object is damaged."""
 
     def __init__(self, destination: Destination, name: str) -> None:
-        self._destination = destination
+        self.destination = destination
         self.name = name
+        self.layout = Layout(name)
+
+    def listing(self) -> dict[str, Stored]:
+        """Return its objects in `archives`, and perhaps others."""
+        return dict(self.destination.walk(ARCHIVES, self.name))
+
+    def owner(self, listed: Mapping[str, Stored]) -> Numbered | None:
+        """Return the greatest summary in a `listing`, with its run; None if there is no ledger."""
+        if summaries := self.layout.summaries_in(listed):
+            return summaries[-1]
+        ledger = self.ledger()
+        return ledger and Numbered(ledger.summary, ledger.run)
 
     def ledger(self) -> Ledger | None:
         """Return the ledger, None if the archive has not begun."""
-        try:
-            return self._read(f"{ARCHIVES}/{self.name}{_LEDGER}", Ledger.model_validate_json)
-        except MissingObject:
-            return None
+        layout, ledger, damage = self.layout, None, None
+        for key in [*map(layout.summary, reversed(layout.summaries_in(self.listing()))), layout.first_ledger]:
+            try:
+                content = self._read(key)
+            except MissingObject:
+                continue
+            except UnreadableObject as error:
+                damage = error
+                continue
+            ledger = self._parsed(key, content)
+            break
+        for series in numbered_in(self.destination.folders(layout.all_series)):
+            if not (ledger and ledger.series) or series.number >= ledger.series[-1].number:
+                ledger = self._continued(ledger, series)
+        if ledger is None and damage:
+            raise damage
+        return ledger
+
+    def has_first_summary(self) -> bool:
+        """Return whether an intact summary has taken the place of the ledger of format 1."""
+        with contextlib.suppress(*_UNUSABLE):
+            return self._parsed(self.layout.first_ledger, self._read(self.layout.first_ledger)).format > 1
+        return False
 
     def floor_ms(self) -> int:
-        """Return the floor."""
-        try:
-            return self._read(f"{ARCHIVES}/{self.name}.floor", int)
-        except MissingObject:
-            return 0
+        """Return the floor. If that is lost, pruned segments count as missing ones."""
+        if floors_ms := self.layout.times_in(FLOOR, self.listing()):
+            return max(floors_ms)
+        with contextlib.suppress(*_UNUSABLE, ValueError):
+            return int(self._read(self.layout.first_floor))
+        return 0
 
-    def set_floor(self, floor_ms: int) -> None:
-        """Store the floor."""
-        self._write(f"{ARCHIVES}/{self.name}.floor", b"%d" % floor_ms)
+    def set_floor(self, ledger: Ledger, floor_ms: int, may_lower: bool = False) -> None:
+        """Store the floor in the format of a ledger."""
+        if ledger.format == 1:
+            self.destination.put(self.layout.first_floor, io.BytesIO(compressed(b"%d" % floor_ms)))
+            return
+        before_ms = self.layout.times_in(FLOOR, self.listing())
+        if floor_ms not in before_ms:
+            self.destination.put(self.layout.time(FLOOR, floor_ms), io.BytesIO())
+        for at_ms in before_ms:
+            if at_ms < floor_ms or (may_lower and at_ms > floor_ms):
+                self.destination.delete(self.layout.time(FLOOR, at_ms))
 
-    def append(self, ledger: Ledger, changes: list[Change]) -> None:
-        """Store changes as the next segments of the last series, and then the ledger."""
-        for content in segments_of(changes):
-            series = ledger.series[-1]
-            series.size += self._write(self._segment(series, series.segments), content)
-            series.segments += 1
-        self._write(f"{ARCHIVES}/{self.name}{_LEDGER}", ledger.model_dump_json().encode())
+    def check(self, ledger: Ledger, series: Series) -> list[str]:
+        """Enter the segments of a series that a listing shows to be lost into its ledger; return their keys."""
+        lost = [one for one in self._segments(series) if one.is_lost]
+        if lost and series.last_ms < self.floor_ms():
+            return []
+        for one in lost:
+            ledger.losses = with_gap(ledger.losses, one.gap)
+        return [one.name for one in lost]
 
     def changes(
         self,
@@ -84,95 +113,86 @@ class Archive:
         progress: Callable[[int, int], None],
         skip: Skip | None = None,
     ) -> Iterator[Change]:
-        """Yield the messages of a period; `progress` gets the bytes that were read, and those to read.
+        """Yield the messages of a period; `progress` gets the bytes that were read, and at most those to read.
 
         With `skip`, a missing or damaged segment is left out, and the reason is passed to it.
         """
         needed = [one for one in ledger.series if one.first_ms <= until_ms and one.last_ms >= from_ms]
         done, total = 0, sum(one.size for one in needed)
         for series in needed:
-            keys = (self._segment(series, number) for number in range(series.segments))
-            while some := [*islice(keys, OBJECTS_AT_ONCE)]:
-                for change in self._changes_in(some, skip):
+            segments = (one for one in self._segments(series) if one.after_ms < until_ms and one.last_ms >= from_ms)
+            while some := [*islice(segments, OBJECTS_AT_ONCE)]:
+                for change in self._changes_in([one.name for one in some], skip):
                     if from_ms <= change.at_ms <= until_ms:
                         yield change
                     progress(done, total)
-                done += series.size * len(some) // series.segments
+                done += sum(one.size for one in some)
+
+    def _segments(self, series: Series) -> Iterator[Segment]:
+        """Yield the segments of a series that have changes, named by their keys."""
+        if series.format == 1:
+            for number in range(series.segments):
+                key = self.layout.flat_segment(series, number)
+                yield Segment(key, series.first_ms - 1, series.last_ms, series.size // series.segments)
+        elif series.segments:
+            folder = self.layout.folder(series)
+            for one in segments_in(series, self.destination.listing(folder)):
+                yield one._replace(name=f"{folder}/{one.name}")
+
+    def _continued(self, ledger: Ledger | None, series: Numbered) -> Ledger | None:
+        """Apply the last intact excerpt of a series, unless the ledger is later or its run had been displaced."""
+        folder, damaged = self.layout.folder(series), list[SegmentName]()
+        for name in reversed(names_in(self.destination.listing(folder))):
+            try:
+                text = self._excerpt_in(f"{folder}/{name}")
+            except _UNUSABLE:
+                damaged += [] if name.is_idle else [name]
+                continue
+            if text:
+                excerpt = self._parsed(f"{folder}/{name}", text)
+                excerpt.series[-1].size += name.size
+                if ledger is None or (excerpt.summary, excerpt.run) >= (ledger.summary, ledger.run):
+                    ledger = continued(ledger, excerpt)
+                break
+        if damaged and ledger and ledger.series and (ledger.series[-1].number, ledger.run) == series:
+            last, name = ledger.series[-1], damaged[0]
+            if name.segments > last.segments:  # or `latest` would pass over its changes in silence
+                last.segments, last.last_ms = name.segments, name.last_ms
+                ledger.losses = with_gap(ledger.losses, Segment("", ledger.until_ms, name.last_ms, 0).gap)
+        return ledger
+
+    def _excerpt_in(self, key: str) -> str:
+        with self._parsing(key):
+            first = next(items_in(io.BytesIO(self._read(key))), "")
+        return first if isinstance(first, str) else ""
 
     def _changes_in(self, keys: list[str], skip: Skip | None) -> Iterator[Change]:
         """Download some segments at once, and yield their changes in order."""
         with contextlib.ExitStack() as files, ThreadPoolExecutor(len(keys)) as threads:
             contents = {key: files.enter_context(spool()) for key in keys}
-            downloads = {key: threads.submit(unpack, self._destination.chunks(key), contents[key]) for key in keys}
+            downloads = {key: threads.submit(unpack, self.destination.chunks(key), contents[key]) for key in keys}
             for key in keys:
                 try:
                     with self._parsing(key):
                         downloads[key].result()
-                        yield from changes_in(contents[key])
-                except (MissingObject, UnreadableObject) as error:
+                        yield from (one for one in items_in(contents[key]) if isinstance(one, Change))
+                except _UNUSABLE as error:
                     if skip is None:
                         raise StorageError(f"{error}: --allow-incomplete skips it") from None
                     skip(f"{error}: its changes are left out")
                 except OSError as error:
                     raise StorageError(f"{tempfile.gettempdir()}: {error.strerror}: set TMPDIR") from None
 
-    def prune(self, manifests: Iterable[Manifest], progress: Callable[[int], None] = lambda _: None) -> Swept:
-        """Delete the changes from before all of these backups; `progress` gets the number of deleted objects."""
-        listed = self._destination.listing(ARCHIVES)  # before the ledger
-        ledger = self.ledger()
-        if ledger is None or not ledger.series:
-            return Swept(0, 0)
-        starts_ms = [base.from_ms or base.began_ms for base in bases_of(ledger, manifests)]
-        floor_ms = max(self.floor_ms(), min(starts_ms) - SKEW_MS if starts_ms else ledger.last_ms + 1)
-        self.set_floor(floor_ms)
-        last = ledger.series[-1]
-        # An archiver may still extend the last series, unless it was stopped or has been gone for long.
-        newest_s = max(one.written_at_s for one in listed.values())
-        written = listed.get(f"{self.name}{_LEDGER}")
-        is_gone = written is not None and newest_s - written.written_at_s > RESERVED_S
-        is_open = not is_gone and ledger.run == last.run and floor_ms < last.began_ms + 2 * SERIES_MS
-        kept = {one.number for one in ledger.series if one.last_ms >= floor_ms}
-        kept |= {last.number} if is_open else set()
-        return self._delete(
-            chain(self._segments_but(kept, last.number), self._partial(newest_s - RESERVED_S)), progress
-        )
-
-    def _segments_but(self, kept: set[int], last: int) -> Iterator[tuple[str, int]]:
-        """Yield the keys and sizes of the segments of the other series up to the `last`; list no later ones."""
-        while last in kept:
-            last -= 1
-        for name, stored in self._destination.walk(CHANGES, f"{self.name}@", f"{self.name}@{last:06}~"):
-            series = re.match(r"[^@]*@([0-9]+)-", name)
-            if series and int(series[1]) <= last and int(series[1]) not in kept:
-                yield f"{CHANGES}/{name}", stored.size
-
-    def _partial(self, before_s: float) -> Iterator[tuple[str, int]]:
-        """Yield the keys and sizes of the files that killed archivers have left."""
-        for folder in (CHANGES, ARCHIVES):
-            for name, stored in self._destination.walk(folder, PARTIAL_PREFIX):
-                if name.endswith(PARTIAL) and stored.written_at_s < before_s:
-                    yield f"{folder}/{name}", stored.size
-
-    def _delete(self, objects: Iterator[tuple[str, int]], progress: Callable[[int], None]) -> Swept:
-        count, size, is_versioned = 0, 0, False
-        with ThreadPoolExecutor(OBJECTS_AT_ONCE) as threads:
-            while some := dict(islice(objects, DELETES_QUEUED)):
-                is_versioned |= any([*threads.map(partial(self._destination.delete, is_durable=False), some)])
-                count, size = count + len(some), size + sum(some.values())
-                progress(count)
-        return Swept(0, 0, size) if is_versioned else Swept(count, size)
-
-    def _segment(self, series: Series, number: int) -> str:
-        return f"{CHANGES}/{self.name}@{series.number:06}-{series.run}-{number:06}"
-
-    def _write(self, key: str, content: bytes) -> int:
-        compressed = gzip.compress(content, compresslevel=1)
-        self._destination.put(key, io.BytesIO(compressed))
-        return len(compressed)
-
-    def _read(self, key: str, parse: Callable[[bytes], T]) -> T:
+    def _read(self, key: str) -> bytes:
         with self._parsing(key):
-            return parse(gzip.decompress(b"".join(self._destination.chunks(key))))
+            if content := gzip.decompress(b"".join(self.destination.chunks(key))):
+                return content
+            raise EOFError
+
+    def _parsed(self, key: str, content: str | bytes) -> Ledger:
+        """Parse a ledger whose checksum holds. If that fails, an older one must not be taken in its place."""
+        with self._parsing(key):
+            return Ledger.model_validate_json(content)
 
     @contextlib.contextmanager
     def _parsing(self, key: str) -> Iterator[None]:
@@ -180,14 +200,13 @@ class Archive:
             yield
         except (gzip.BadGzipFile, EOFError, ValueError, zlib.error, cbor2.CBORError):
             raise UnreadableObject(
-                f"{self._destination.shown}/{key} is damaged, or was written by a later version of crdtkv"
+                f"{self.destination.shown}/{key} is damaged, or was written by a later version of crdtkv"
             ) from None
 
 
 def archives_at(destination: Destination) -> list[Archive]:
     """Return the archives at a destination."""
-    names = sorted(name.removesuffix(_LEDGER) for name in destination.listing(ARCHIVES) if name.endswith(_LEDGER))
-    return [Archive(destination, name) for name in names]
+    return [Archive(destination, name) for name in names_at(destination)]
 
 
 def ledgers_at(destination: Destination, skip: Skip | None = None) -> dict[Archive, Ledger]:

@@ -29,7 +29,7 @@ class Stored(NamedTuple):
 
 
 class Destination(Protocol):
-    """Objects with keys of the form `FOLDER/NAME`. Methods block, are thread-safe, and raise `StorageError`."""
+    """Objects with keys like `FOLDER/NAME`; folders nest. Methods block, are thread-safe, and raise `StorageError`."""
 
     #: How messages name it; free of credentials.
     shown: str
@@ -39,6 +39,9 @@ class Destination(Protocol):
 
     def walk(self, folder: str, prefix: str = "", stop: str = "") -> Iterator[tuple[str, Stored]]:
         """Yield those whose names have a prefix and sort before `stop`, in any order. They may be deleted meanwhile."""
+
+    def folders(self, folder: str) -> list[str]:
+        """Return the names of the folders in a folder; some may be empty."""
 
     def put(self, key: str, content: IO[bytes]) -> None:
         """Store a whole file durably. After an error, the object is the old one or the new one."""
@@ -84,6 +87,12 @@ class Directory:
                         about = file.stat()
                         yield file.name, Stored(about.st_size, about.st_mtime)
 
+    def folders(self, folder: str) -> list[str]:
+        """Return the subdirectories."""
+        with self._explained(folder), contextlib.suppress(FileNotFoundError), os.scandir(self.root / folder) as files:
+            return [file.name for file in files if file.is_dir()]
+        return []
+
     def put(self, key: str, content: IO[bytes]) -> None:
         """Write a file beside its place, then rename it."""
         self._write(key, content, os.replace)
@@ -105,7 +114,8 @@ class Directory:
         with self._explained(key):
             if not path.parent.is_dir():
                 make_private_directory(path.parent)
-                sync_directory(self.root)
+                for above in Path(key).parents[1:]:
+                    sync_directory(self.root / above)
             descriptor, partial = tempfile.mkstemp(prefix=PARTIAL_PREFIX, suffix=PARTIAL, dir=path.parent)
             try:
                 with open(descriptor, "wb") as file:
@@ -134,6 +144,9 @@ class Directory:
             (self.root / key).unlink()
             if is_durable:
                 sync_directory((self.root / key).parent)
+        if key.count("/") > 1:
+            with contextlib.suppress(OSError):  # a nested folder goes with its last object
+                (self.root / key).parent.rmdir()
         return False
 
     @contextlib.contextmanager

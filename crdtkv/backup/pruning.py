@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from operator import add
 
 from crdtkv.backup.archive_objects import archives_at, ledgers_at
+from crdtkv.backup.archive_pruning import prune
 from crdtkv.backup.emptied import emptied_in
 from crdtkv.backup.recovery import Recoverable, recoverable_in
 from crdtkv.backup.repository import ARCHIVES, MANIFESTS, Repository, Swept
@@ -62,7 +63,7 @@ def delete(
     for archive in archives_at(repository.destination):
         superseded = pruning.superseded.get(archive.name, ()) if pruning else ()
         needed = [one for one in repository.finished() if one.name not in superseded]
-        swept = Swept(*map(add, swept, archive.prune(needed, progress)))
+        swept = Swept(*map(add, swept, prune(archive, needed, progress)))
     return swept
 
 

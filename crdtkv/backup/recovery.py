@@ -14,6 +14,9 @@ from crdtkv.backup.repository import Skip
 from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError
 
+#: How many of the newest segments `checked_at` looks for; the archiver checks the older ones.
+CHECKED_SEGMENTS = 10_000
+
 
 class Recoverable(NamedTuple):
     """A backup and an archive whose changes since that backup were not pruned."""
@@ -60,6 +63,18 @@ class Recoverable(NamedTuple):
 def recoverable_at(destination: Destination, manifests: Collection[Manifest]) -> list[Recoverable]:
     """Return what can be recovered from some backups. Raises `StorageError`."""
     return recoverable_in(ledgers_at(destination), manifests)
+
+
+def checked_at(destination: Destination, manifests: Collection[Manifest]) -> list[Recoverable]:
+    """Return the same without the times that need a recent segment which is missing or truncated."""
+    ledgers = ledgers_at(destination)
+    for archive, ledger in ledgers.items():
+        left = CHECKED_SEGMENTS
+        for series in reversed(ledger.series):
+            if left > 0 and series.segments:
+                archive.check(ledger, series)
+                left -= max(series.segments, 250)  # a request has its cost too
+    return recoverable_in(ledgers, manifests)
 
 
 def recoverable_in(ledgers: Mapping[Archive, Ledger], manifests: Collection[Manifest]) -> list[Recoverable]:

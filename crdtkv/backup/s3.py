@@ -90,6 +90,19 @@ class S3:
                     elif is_sorted:
                         return
 
+    def folders(self, folder: str) -> list[str]:
+        """Return the folders in a folder, without listing their objects."""
+        start, found = f"{self._prefix}{folder}/", set()
+        with self._explained(f"listing {folder}/"):
+            paginator = self._client.get_paginator("list_objects_v2")
+            for page in paginator.paginate(Bucket=self._bucket, Prefix=start, Delimiter="/"):
+                # A server that ignores the delimiter must not make an archive look shorter.
+                for one in (*page.get("CommonPrefixes", ()), *page.get("Contents", ())):
+                    name, slash, _ = one.get("Prefix", one.get("Key")).removeprefix(start).partition("/")
+                    if name and slash:
+                        found.add(name)
+        return sorted(found)
+
     def put(self, key: str, content: IO[bytes]) -> None:
         """Store a whole file; the server checks what it received."""
         with self._explained(f"writing {key}"):

@@ -1,4 +1,4 @@
-"""The content of a segment: `Change`s as a CBOR array, in gzip.
+"""The content of a segment: a CBOR array of `Change`s, in gzip. In format 2, it begins with an excerpt in JSON.
 
 Release 0.5.0 wrote segments of up to 16 MiB for each data center, so a reader keeps a large one in a temporary file.
 """
@@ -6,7 +6,7 @@ Release 0.5.0 wrote segments of up to 16 MiB for each data center, so a reader k
 import gzip
 import shutil
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import IO
 
 import cbor2
@@ -16,17 +16,26 @@ from crdtkv.archive.accounting import Change
 SEGMENT_BYTES = 4 << 20
 
 
-def segments_of(changes: Iterable[Change]) -> Iterator[bytes]:
-    """Yield uncompressed segments of up to `SEGMENT_BYTES`, or of one larger message."""
-    some, size = list[Change](), 0
+def batches_of(changes: Iterable[Change]) -> list[list[Change]]:
+    """Return the changes for each segment: up to `SEGMENT_BYTES`, or one larger message."""
+    batches, size = list[list[Change]](), 0
     for change in changes:
-        if some and size + len(change.payload) > SEGMENT_BYTES:
-            yield cbor2.dumps(some)
-            some, size = [], 0
-        some.append(change)
+        if not batches or size + len(change.payload) > SEGMENT_BYTES:
+            batches.append([])
+            size = 0
+        batches[-1].append(change)
         size += len(change.payload)
-    if some:
-        yield cbor2.dumps(some)
+    return batches
+
+
+def segment_of(items: Sequence[str | Change]) -> bytes:
+    """Return the stored form."""
+    return compressed(cbor2.dumps(items))
+
+
+def compressed(content: bytes) -> bytes:
+    """Return the stored form of any object of an archive."""
+    return gzip.compress(content, compresslevel=1)
 
 
 def spool() -> IO[bytes]:
@@ -36,17 +45,17 @@ def spool() -> IO[bytes]:
 
 def unpack(chunks: Iterable[bytes], content: IO[bytes]) -> None:
     """Decompress a whole segment, so that its checksum is verified before any change is used. Raises as `gzip` does."""
-    with spool() as compressed:
+    with spool() as stored:
         for chunk in chunks:
-            compressed.write(chunk)
-        compressed.seek(0)
-        with gzip.open(compressed) as stream:
+            stored.write(chunk)
+        stored.seek(0)
+        with gzip.open(stored) as stream:
             shutil.copyfileobj(stream, content)
     content.seek(0)
 
 
-def changes_in(content: IO[bytes]) -> Iterator[Change]:
-    """Yield the changes of an uncompressed segment one at a time. Raises `ValueError` or `CBORError`."""
+def items_in(content: IO[bytes]) -> Iterator[str | Change]:
+    """Yield the items of an uncompressed segment one at a time. Raises `ValueError` or `CBORError`."""
     kind, length = divmod(int.from_bytes(content.read(1)), 32)  # RFC 8949, section 3
     if kind != 4 or length > 27:
         raise ValueError("not an array")
@@ -57,5 +66,7 @@ def changes_in(content: IO[bytes]) -> Iterator[Change]:
         match decoder.decode():
             case [int() as at_ms, bytes() as payload]:
                 yield Change(at_ms, payload)
+            case str() as excerpt:
+                yield excerpt
             case _:
                 raise ValueError("not a change")

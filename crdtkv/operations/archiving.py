@@ -17,8 +17,11 @@ from operator import or_
 from crdtkv.archive.accounting import SKEW_MS, Arrived, Change, Report, Round
 from crdtkv.archive.identity import Identity
 from crdtkv.archive.ledger import Ledger, Position
+from crdtkv.archive.schedule import IDLE_MS, Schedule
 from crdtkv.archive.spans import Base, awaited_at, is_current, spans_of
+from crdtkv.backup.archive_layout import WANTED
 from crdtkv.backup.archive_objects import Archive, archives_at, bases_of
+from crdtkv.backup.archive_writer import ArchiveWriter
 from crdtkv.backup.destination import Stored
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.repository import MANIFESTS, Repository
@@ -40,12 +43,15 @@ from crdtkv.wire.client_messages import BackupRequest
 
 ROUND_S = 2.0
 ANSWER_S = 2.0
-#: How often the backups are listed while one of them is current.
+#: How often a busy archiver lists the backups while one of them is current, and how often any checks a series.
 LIST_EVERY_S = 60.0
 #: The pause between two backups after losses grows, so that a recurring fault does not fill the destination.
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 5.0, 3600.0
-#: An archiver takes over once the ledger has not been written for so long.
-STANDBY_MS = 8000
+#: A standby takes over once neither the ledger nor the nodes have had a sign of the archiver for so long. If no node
+#: answers, it waits longer than an idle archiver does between two writes.
+STANDBY_MS, UNWITNESSED_MS = 8000, IDLE_MS + 30_000
+#: The time that an archiver gets to reach the nodes again after none has answered.
+RECONNECT_S = 30.0
 #: A node is named once the archive has waited so long for it.
 AWAITED_MS = 30_000
 _STOPPED = "the archive was stopped"
@@ -73,7 +79,9 @@ class Archiver:
         self._clients: dict[str, Client] = {}
         self._listed: dict[str, Stored] = {}
         self._manifests: list[Manifest] = []
-        self._floor_ms = 0
+        self._floor_ms = self._checked_series = 0
+        self._check_at_s = 0.0
+        self._asked_at_s: dict[str, float] = {}
         self._list_at_s = self._back_up_at_s = self._pause_s = 0.0
         self._backup: asyncio.Task[None] | None = None
         self._told: dict[str, str] = {}
@@ -97,7 +105,11 @@ class Archiver:
             await self._find_archive(once_within_s, is_first)
             await self._stand_by(once_within_s)
             await asyncio.to_thread(self._take_over, secrets.token_hex(4))
-            is_done = await self._follow(once_within_s)
+            signs = [asyncio.create_task(self._show_life(name)) for name in self._tails]
+            try:
+                is_done = await self._follow(once_within_s)
+            finally:
+                await canceled(signs)
             await asyncio.to_thread(self._store, [], 0)
             if is_done:
                 return
@@ -200,7 +212,7 @@ class Archiver:
         """Make rounds; return True if that was to be done once, and False when another cluster answers."""
         began_ms, moved_s, polled_ms, pause_s = 0, time.monotonic(), self._ledger.polled_ms, ROUND_S / 4
         while True:
-            next_s, reports = time.monotonic() + pause_s, await self._reports()
+            next_s, reports = time.monotonic() + pause_s, await self._reports(self._ledger.run)
             if reports and not self._is_of(reports, self._ledger):
                 return False
             is_behind = await self._round(reports)
@@ -209,7 +221,7 @@ class Archiver:
             else:
                 began_ms = began_ms or (self._ledger.polled_ms if self._ledger.polled_ms != polled_ms else 0)
                 if 0 < began_ms <= self.recoverable_ms:
-                    await self._reports()
+                    await self._reports(self._ledger.run)
                     return True
                 if is_behind or self._backup is not None:
                     moved_s = time.monotonic()
@@ -224,20 +236,53 @@ class Archiver:
 
     async def _stand_by(self, within_s: float | None) -> None:
         """Wait until no other archiver runs."""
-        began_s, stored = time.monotonic(), await asyncio.to_thread(self._archive.ledger)
-        while stored and stored.run and abs(self._now_ms() - stored.written_ms) < STANDBY_MS:
+        began_s = heard_s = time.monotonic()
+        stored = await asyncio.to_thread(self._archive.ledger)
+        while stored and stored.run and stored.written_ms:
+            reports = await self._reports() if stored.format > 1 else {}
+            quiet_ms = abs(self._now_ms() - stored.written_ms)
+            is_heard = any(stored.run in one.archivers for one in reports.values())
+            if is_heard:
+                heard_s = time.monotonic()
+            elif not reports and within_s is None:  # `--once` must save the streams of a lost cluster
+                heard_s = time.monotonic() + RECONNECT_S
+            is_unheard = stored.format == 1 or time.monotonic() - heard_s + FOLLOWED_S >= STANDBY_MS / 1000
+            if not is_heard and quiet_ms >= (STANDBY_MS if is_unheard else UNWITNESSED_MS):
+                return
             self._tell("standby", [stored.name], "waiting until no other archiver writes archive {}")
             if within_s is not None and time.monotonic() > began_s + within_s:
                 raise InvalidRequest("another archiver is running")
-            await asyncio.sleep(ROUND_S / 2)
-            stored = await asyncio.to_thread(self._archive.ledger)
-            if stored and not stored.run:
+            await asyncio.sleep(ROUND_S if is_heard else ROUND_S / 2)
+            owner = await asyncio.to_thread(lambda: self._archive.owner(self._archive.listing()))
+            if owner and not owner.run:
                 raise InvalidRequest(_STOPPED)
+            if not (is_heard and owner == (stored.summary, stored.run)):
+                stored = await asyncio.to_thread(self._archive.ledger)
+            else:
+                stored.written_ms = self._now_ms() - STANDBY_MS  # it has gone on writing
+
+    async def _show_life(self, datacenter: str) -> None:
+        """Keep the nodes hearing from this run while a round waits for another data center or the destination."""
+        while True:
+            await asyncio.sleep(ROUND_S / 2)
+            is_overdue = time.monotonic() > self._asked_at_s.get(datacenter, 0) + ROUND_S + 0.5
+            if is_overdue and self._ledger.format > 1 and (client := self._clients.get(datacenter)):
+                with contextlib.suppress(CrdtkvError):
+                    await _answers(client, "follow", f"{self._ledger.name}/0", self._ledger.run)
+
+    def _upgrade(self) -> None:
+        """Turn to format 2 once the cluster can no longer go back to a release that cannot read it."""
+        features = [executor_of(client).view.features for client in self._clients.values()]
+        if features and all(one.archive_format_2 for one in features):
+            self._ledger.format = 2
 
     def _take_over(self, run: str) -> None:
-        self._ledger = self._archive.ledger() or self._ledger
+        stored = self._archive.ledger()
+        self._ledger, self._writer, self._schedule = stored or self._ledger, ArchiveWriter(self._archive), Schedule()
         self._ledger.run, self._ledger.written_ms = run, self._now_ms()
-        self._archive.append(self._ledger, [])
+        if stored is None:
+            self._upgrade()
+        self._writer.append(self._ledger, [])
         self._list()
         # The streams may reach back to the last backup, which `--allow-incomplete` can use.
         start_ms = max([base.began_ms for base in self._bases], default=self._now_ms()) - SKEW_MS
@@ -252,6 +297,7 @@ class Archiver:
             return False
         this = Round(ledger, reports, self._now_ms())
         if reports:
+            self._upgrade()
             ledger.identify(self._identity_in(reports), self._now_ms())
         read = await in_each(self._tails, self._read)
         drained = [name for name, (_, is_drained) in read.items() if is_drained]
@@ -261,6 +307,8 @@ class Archiver:
         if this.reports:
             await asyncio.to_thread(self._reject_future)
         await asyncio.to_thread(self._store, changes, self._now_ms())
+        if time.monotonic() >= self._check_at_s:
+            await asyncio.to_thread(self._check_a_series)
         self._tell("loss", this.causes, "the archive has a gap until the next backup: {}")
         skewed = [node for node, one in reports.items() if one.now_ms and node not in this.reports]
         self._tell("clocks", skewed, "the time of {} has gone back, or differs from that of other nodes: correct it")
@@ -273,9 +321,9 @@ class Archiver:
         self._close_gap(this)
         return is_behind
 
-    async def _reports(self) -> dict[str, Report]:
-        name = f"{self._ledger.name}/{self.recoverable_ms}"
-        answers = await in_each(self._tails, lambda datacenter: self._ask(datacenter, "follow", name))
+    async def _reports(self, run: str = "") -> dict[str, Report]:
+        name = f"{self._ledger.name}/{self.recoverable_ms if run else 0}"
+        answers = await in_each(self._tails, lambda datacenter: self._ask(datacenter, "follow", name, run))
         self._tell("silent", [datacenter for datacenter, some in answers.items() if not some], "no node of {} answers")
         reports = {node: Report.model_validate_json(one) for some in answers.values() for node, one in some.items()}
         return {node: one for node, one in reports.items() if one.disks}
@@ -284,7 +332,7 @@ class Archiver:
         """Make a request that changes nothing, and raises if the nodes would refuse; return whether any answered."""
         return any((await in_each(self._tails, lambda datacenter: self._ask(datacenter, "list", ""))).values())
 
-    async def _ask(self, datacenter: str, action: str, name: str) -> dict[str, bytes]:
+    async def _ask(self, datacenter: str, action: str, name: str, run: str = "") -> dict[str, bytes]:
         """Return the answers of the nodes of a data center. If there are none, it may come back with other nodes."""
         with contextlib.suppress(NoNodeReachable, Overloaded):
             if datacenter not in self._clients:
@@ -292,11 +340,10 @@ class Archiver:
             executor = executor_of(self._clients[datacenter])
             if not executor.view.features.archives:
                 raise InvalidRequest(f"archives need cluster version {version_with('archives')}: run `crdtkv upgrade`")
-            if answers := await executor.host.run(
-                AskEach(lambda number: BackupRequest(number, action, name), ANSWER_S)
-            ):
+            self._asked_at_s[datacenter] = time.monotonic()
+            if answers := await _answers(self._clients[datacenter], action, name, run):
                 self._clock = await clock_of(self._clients[datacenter])
-                return {node: answer.document for node, answer in answers.items()}
+                return answers
         if datacenter in self._clients:
             await self._clients.pop(datacenter).close()
         return {}
@@ -323,15 +370,31 @@ class Archiver:
         ], is_drained
 
     def _store(self, changes: list[Change], written_ms: int) -> None:
-        stored = self._archive.ledger()
-        if stored is None:
+        ledger, listed = self._ledger, self._archive.listing()
+        owner = self._archive.owner(listed)
+        if owner is None:
             raise StorageError(f"{self._repository.destination.shown}: the archive was deleted")
-        if stored.run != self._ledger.run:
-            raise InvalidRequest("another archiver has taken over" if stored.run else _STOPPED)
-        self._ledger.written_ms = written_ms
-        self._archive.append(self._ledger, changes)
+        if owner.run != ledger.run and (not ledger.summary or owner > (ledger.summary, ledger.run)):
+            raise InvalidRequest("another archiver has taken over" if owner.run else _STOPPED)
+        ledger.written_ms = written_ms
         if time.monotonic() >= self._list_at_s or not self._has_current_base:
             self._list()
+        elif not changes and ledger.format > 1:
+            self._list_backups()
+        # A backup of another cluster is wanted too: an archive that goes on shows it to be a rehearsal.
+        wanted_ms = self._archive.layout.times_in(WANTED, listed) + [one.period_ms[1] + 1 for one in self._manifests]
+        if changes or ledger.format == 1 or self._schedule.is_due(ledger, wanted_ms):
+            self._writer.append(ledger, changes)
+            self._schedule.stored(ledger, bool(changes))
+
+    def _check_a_series(self) -> None:
+        """Look for lost segments in the next older series, so that a backup follows and `backup list` knows."""
+        self._check_at_s, ledger = time.monotonic() + LIST_EVERY_S, self._ledger
+        if filled := [one for one in ledger.series if one.segments and one.format > 1]:
+            series = ([one for one in filled if one.number < self._checked_series] or filled)[-1]
+            self._checked_series, before = series.number, ledger.losses
+            if (lost := self._archive.check(ledger, series)) and ledger.losses != before:
+                self._note(f"the archive has a gap until the next backup: {lost[0]} is missing or truncated")
 
     def _reject_future(self) -> None:
         """Undo what was dated by clocks that have since been corrected."""
@@ -339,7 +402,7 @@ class Archiver:
         self._ledger.misdated_ms |= {base.began_ms for base in self._bases if base.ended_ms > now_ms + SKEW_MS}
         if self._floor_ms > now_ms + SKEW_MS:
             self._floor_ms = now_ms
-            self._archive.set_floor(now_ms)
+            self._archive.set_floor(self._ledger, now_ms, may_lower=True)
 
     def _rebuilt(self, reports: Collection[Report]) -> list[str]:
         """Return the data centers of whose disks there is no backup, if a bucket is in no other one that answers.
@@ -355,10 +418,14 @@ class Archiver:
         is_lost = not intact or any(intact.isdisjoint(names) and rebuilt.intersection(names) for names in placements)
         return sorted(rebuilt) if is_lost else []
 
-    def _list(self) -> None:
-        self._list_at_s, listed = time.monotonic() + LIST_EVERY_S, self._repository.destination.listing(MANIFESTS)
+    def _list_backups(self) -> None:
+        listed = self._repository.destination.listing(MANIFESTS)
         if listed != self._listed:
             self._listed, self._manifests = listed, self._repository.finished(self._note)
+
+    def _list(self) -> None:
+        self._list_at_s = time.monotonic() + LIST_EVERY_S
+        self._list_backups()
         self._floor_ms = self._archive.floor_ms()
         self._ledger.forget_before(self._floor_ms)
 
@@ -389,3 +456,11 @@ class Archiver:
         if text and text != self._told.get(topic):
             self._note(text)
         self._told[topic] = text
+
+
+async def _answers(client: Client, action: str, name: str, run: str) -> dict[str, bytes]:
+    """Send a request to the nodes of a data center, with the archiver's run if they take that."""
+    executor = executor_of(client)
+    name = f"{name}/{run}" if run and executor.view.features.archive_format_2 else name
+    answers = await executor.host.run(AskEach(lambda number: BackupRequest(number, action, name), ANSWER_S))
+    return {node: answer.document for node, answer in answers.items()}

@@ -15,6 +15,7 @@ import pytest
 import crdtkv
 from crdtkv.backup.recovery import recoverable_at
 from crdtkv.backup.repository import repository_at
+from crdtkv.cli.cluster.backup_places import wait_for_archive
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.processes import Child, crdtkv_command
 from crdtkv.wire.archive_marks import RESOLUTION_MS
@@ -79,6 +80,7 @@ async def covered(place):
     repository, wanted_s = repository_at(place, may_be_new=True), time.time() + RESOLUTION_S
 
     def last_s():
+        wait_for_archive(repository, repository.finished(), 1 + int(1000 * wanted_s))
         found = recoverable_at(repository.destination, repository.finished())
         return max([span.last_ms / 1000 for one in found for span in one.spans], default=0)
 
@@ -191,7 +193,7 @@ async def test_one_data_center_is_archived_until_that_is_stopped_and_pruned(tmp_
         (listed,) = (await run("list", "--from", place, "--json")).json
         assert listed["recoverable"][-1]["until_s"] >= at_s
         assert (await run("delete", listed["name"], "--from", place)).code == 0
-        assert not [*(tmp_path / "backups" / "changes").iterdir()]
+        assert not any(path.is_file() for path in tmp_path.glob("backups/changes/**/*"))
 
 
 async def test_latest_stays_before_the_loss_of_the_only_data_center_of_a_bucket(tmp_path):

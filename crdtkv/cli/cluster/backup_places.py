@@ -1,6 +1,7 @@
 """Opens a backup for the `backup` verbs, wherever it is."""
 
 import contextlib
+import io
 import sys
 import time
 from collections.abc import Collection, Iterator
@@ -9,6 +10,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from crdtkv.archive.ledger import Ledger
+from crdtkv.archive.schedule import IDLE_MS
+from crdtkv.backup.archive_layout import WANTED, Layout
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.recovery import recoverable_at
 from crdtkv.backup.repository import LATEST, Repository, is_repository, repository_at
@@ -17,7 +21,7 @@ from crdtkv.backup.times import shown_time
 from crdtkv.cli.cluster.backup_times import time_ms_of
 from crdtkv.cli.data.progress import progress_lines, transfer_progress
 from crdtkv.cli.output import complain
-from crdtkv.errors import ConfigError
+from crdtkv.errors import ConfigError, StorageError
 from crdtkv.runtime.extras import require
 
 if TYPE_CHECKING:
@@ -84,7 +88,7 @@ def opened(
     else:
         backups = selection.backups_for(name, at_ms)
         if at_ms:
-            _wait_for_archive(repository, backups, at_ms)
+            wait_for_archive(repository, backups, at_ms)
         chosen = selection.at(backups, at_ms, skips_damage)
     manifest = repository.filled_in(chosen.backup)
     with contextlib.ExitStack() as stack:
@@ -113,11 +117,29 @@ def _named(selection: Selection, name: str | None) -> Manifest:
     return manifest
 
 
-def _wait_for_archive(repository: Repository, backups: list[Manifest], at_ms: int) -> None:
-    """Give the archiver some seconds to reach a time that it is close to."""
-    until_s = time.monotonic() + ARCHIVED_WITHIN_S
-    while time.monotonic() < until_s and any(
-        one.ledger.until_ms < at_ms < one.ledger.written_ms + 1000 * ARCHIVED_WITHIN_S
-        for one in recoverable_at(repository.destination, backups)
-    ):
-        time.sleep(0.5)
+def wait_for_archive(repository: Repository, backups: list[Manifest], at_ms: int) -> None:
+    """Give archivers some seconds to reach a time that they are close to. Idle ones must be asked to store it."""
+    destination, until_s = repository.destination, time.monotonic() + ARCHIVED_WITHIN_S
+
+    def awaited() -> dict[str, Ledger]:
+        found = {one.archive.name: one.ledger for one in recoverable_at(destination, backups)}
+        return {name: one for name, one in found.items() if one.until_ms < at_ms < _expected_ms(one)}
+
+    with contextlib.ExitStack() as requests:
+        behind = awaited()
+        try:
+            for key in [Layout(name).time(WANTED, at_ms) for name, one in behind.items() if one.format > 1]:
+                destination.put(key, io.BytesIO())
+                requests.enter_context(contextlib.suppress(StorageError))  # pruning also deletes it
+                requests.callback(destination.delete, key)
+        except StorageError:
+            complain("waiting up to a minute for the archiver, because the destination cannot be written")
+            until_s += IDLE_MS / 1000
+        while behind and time.monotonic() < until_s:
+            time.sleep(0.5)
+            behind = awaited()
+
+
+def _expected_ms(ledger: Ledger) -> float:
+    """Return by when a running archiver writes again."""
+    return ledger.written_ms + 1000 * ARCHIVED_WITHIN_S + (IDLE_MS if ledger.format > 1 and ledger.run else 0)

@@ -10,7 +10,7 @@ from crdtkv.archive.spans import obstacle_at, united
 from crdtkv.backup.destination import UnreadableObject
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.pruning import Pruning, delete
-from crdtkv.backup.recovery import Recoverable, recoverable_at
+from crdtkv.backup.recovery import Recoverable, checked_at
 from crdtkv.backup.repository import Repository, repository_at
 from crdtkv.backup.retention import Retention
 from crdtkv.backup.times import shown_time
@@ -103,7 +103,7 @@ def show_all(repository: Repository, json_output: bool) -> None:
     problems: list[str] = []
     finished, recoverable = repository.finished(problems.append), []
     try:
-        recoverable = recoverable_at(repository.destination, finished)
+        recoverable = checked_at(repository.destination, finished)
     except UnreadableObject as error:
         problems.append(str(error))
     found = [{**_summary(one), "recoverable": _spans_from(one, recoverable)} for one in finished]

@@ -11,7 +11,8 @@ processes, and the archiver notes a rollback if it has heard more of them than t
 It may have missed a whole process, so a node in doubt (`enrollment.reboot`) claims to have published nothing.
 
 The actions of a `BackupRequest` are `follow`, named `ARCHIVE/TIME` with the latest time that can be recovered, and
-`unfollow`, named `ARCHIVE`.
+`unfollow`, named `ARCHIVE`. From cluster version 6, an archiver that writes appends `/RUN`, and reports list the runs
+that were heard lately, for a standby.
 """
 
 import json
@@ -43,7 +44,7 @@ DOUBT_MAX_S: Final = 60.0
 JUMP_MS: Final = 1000
 #: Archives at different destinations share a name, so none can be ended until all archivers were silent for so long.
 FOLLOWED_S: Final = 5.0
-_NAME: Final = re.compile(r"([\w.-]{1,140})(?:/([0-9]{1,15}))?", re.ASCII)
+_NAME: Final = re.compile(r"([\w.-]{1,140})(?:/([0-9]{1,15})(?:/([0-9a-f]{1,32}))?)?", re.ASCII)
 
 
 class _Subject:
@@ -104,6 +105,7 @@ class ArchiveFeed:
         self._is_whole = False
         self._offset_ms: int | None = None
         self._followed_until_s: dict[str, float] = {}
+        self._heard_until_s: dict[str, float] = {}
         #: By the number of a `Publish`.
         self._in_flight: dict[int, tuple[_Batch, _Subject, int]] = {}
         outbox.missed = self._begin_chain
@@ -139,6 +141,10 @@ class ArchiveFeed:
             raise InvalidRequest(f"a cluster has at most {ARCHIVES_MAX} archives: see `crdtkv backup follow --stop`")
         now_ms, self._followed_until_s[archive] = self._step.now.wall_ms, now_s + FOLLOWED_S
         self._archives[archive] = min(now_ms, int(named[2] or 0) or self._archives.get(archive, now_ms))
+        heard = [one for one in self._heard_until_s.items() if one[1] > now_s]
+        self._heard_until_s = dict(heard[-ARCHIVES_MAX:])
+        if named[3]:
+            self._heard_until_s[named[3]] = now_s + FOLLOWED_S
         if not was_fed:
             self._outbox.set_archived(True)
             self._begin_chain()
@@ -210,6 +216,7 @@ class ArchiveFeed:
             "disks": [node.incarnation for node in topology.nodes if node.incarnation],
             "chain": self._chain,
             "runs": self._runs,
+            "archivers": [*self._heard_until_s],
             "is_whole": self._is_whole,
             "subjects": self._numbers(),
             "now_ms": now_ms,

@@ -6,6 +6,7 @@ The operator follows the manual, and heeds a refusal. It takes no precaution tha
 import contextlib
 import math
 from dataclasses import replace
+from pathlib import Path
 from random import Random
 
 from crdtkv import CrdtkvError
@@ -17,7 +18,7 @@ from crdtkv.sim.world.stored import violated
 
 from .applications import BUCKETS, HOUR_S, Applications
 from .model import anything
-from .oracle import DAY_S, Oracle, iso, window_at
+from .oracle import DAY_S, PLACE, Oracle, iso, window_at
 from .site import Site, Sites
 
 REAL, SPARE = 1, 2
@@ -53,7 +54,7 @@ class Story:
     def play(self, names=None):
         random, oracle = self.random, self.oracle
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
-        kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots]
+        kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots, self.lost_object]
         kinds = [self.backup, *random.sample(kinds, 4)]
         with oracle.watching_backups():
             oracle.site = self._started(REAL)
@@ -112,6 +113,29 @@ class Story:
         self.oracle.run("create", "--wait", 1, interrupt_at_s=self.now_s + self.random.choice((0.03, 5)))
         chaos.heal()
         self.oracle.settle()
+
+    def lost_object(self):
+        """Lose or truncate an object of the archive. The times that are still listed must be served."""
+        paths = sorted(Path(PLACE).glob(self.random.choice(("archives/*.gz", "changes/2/*/*/*"))))
+        if not paths:
+            return
+        if self.random.random() < 0.5:
+            self.machine.cancel(self.archiver.task)
+        path = self.random.choice(paths[self.random.choice((0, -3)) :])
+        self.machine.note(f"{path} is lost")
+        if self.random.random() < 0.5:
+            path.unlink(missing_ok=True)
+        else:
+            path.write_bytes(b"\x1f")
+        self._keep_archiver()
+        self._work()
+        for at_s in self.moments[-3:]:
+            is_offered, bucket = self.oracle.can_recover(at_s), self.random.choice(("default", "carts"))
+            done = self.oracle.export(bucket, ("--at", iso(at_s)), window_at(at_s))
+            if is_offered and "skips it" in done.output["stderr"]:
+                violated("archive", f"{iso(at_s)} is listed, but needs {path}")
+        self._work()
+        self.oracle.must("create")
 
     def bad_deploy(self):
         bucket, random = self.random.choice(BUCKETS), self.random

@@ -7,6 +7,7 @@ import pytest
 
 from crdtkv.archive.ledger import Ledger
 from crdtkv.backup.archive_objects import Archive
+from crdtkv.backup.archive_writer import ArchiveWriter
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.repository import Repository
 from crdtkv.config.loader import load
@@ -36,10 +37,11 @@ async def test_a_second_archiver_stands_by_until_the_first_is_silent_and_then_fe
         first._store([], now_ms)
 
 
-def test_backups_and_a_floor_from_a_clock_that_was_ahead_are_set_aside(tmp_path):
+@pytest.mark.parametrize("form", [1, 2])
+def test_backups_and_a_floor_from_a_clock_that_was_ahead_are_set_aside(tmp_path, form):
     archive, archiver = Archive(Directory(tmp_path), "shop"), archiver_at(tmp_path)
-    archive.append(Ledger(cluster="shop", polled_ms=ms(5)), [])
-    archive.set_floor(ms(8))
+    ArchiveWriter(archive).append(Ledger(format=form, cluster="shop", polled_ms=ms(5)), [])
+    archive.set_floor(archive.ledger(), ms(8))
     archiver._take_over("1")
     archiver._manifests = [backup(1), backup(9)]
     archiver._reject_future()

@@ -8,8 +8,9 @@ import pytest
 
 from crdtkv.archive.accounting import Change
 from crdtkv.archive.ledger import Gap, Ledger, Series
-from crdtkv.backup import archive_objects, segments
+from crdtkv.backup import archive_pruning, segments
 from crdtkv.backup.archive_objects import Archive
+from crdtkv.backup.archive_writer import ArchiveWriter
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import Manifest, NodeCopy
 from crdtkv.backup.pruning import Pruning, delete
@@ -34,16 +35,22 @@ def backup(hours, datacenters=("eu",), disk=""):
 BACKUPS = [backup(1.5, ("eu", "us")), backup(3.5), backup(7.5)]
 
 
-@pytest.fixture
-def archive(tmp_path):
+@pytest.fixture(params=[1, 2])
+def archive(tmp_path, request):
     """Nine hours with a change in each, and a loss in the sixth."""
     archive = Archive(Directory(tmp_path), "shop")
-    ledger = Ledger(cluster="shop", run="0", until_ms=ms(10), losses=[Gap(ms(6), ms(7), "eu-1 was removed")])
+    ledger = Ledger(cluster="shop", run="0", losses=[Gap(ms(6), ms(7), "eu-1 was removed")])
+    ledger.format = request.param
     for hour in range(1, 10):
+        ledger.until_ms = ms(hour + 0.75)
         times = {"began_ms": ms(hour), "first_ms": ms(hour), "last_ms": ms(hour + 1)}
-        ledger.series.append(Series(number=hour, run="0", replicated_ms={}, **times))
-        archive.append(ledger, [Change(ms(hour + 0.75), b"%d" % hour)])
+        ledger.series.append(Series(number=hour, run="0", replicated_ms={}, format=ledger.format, **times))
+        ArchiveWriter(archive).append(ledger, [Change(ms(hour + 0.75), b"%d" % hour)])
     return archive
+
+
+def segments_at(directory):
+    return sorted(path for path in directory.glob("changes/**/*") if path.is_file())
 
 
 def replay(directory, hours, warn=None):
@@ -96,13 +103,14 @@ def test_a_backup_that_slow_clocks_have_dated_stays_the_newest_and_serves_no_tim
 
 
 def test_the_last_changes_of_a_former_cluster_go_with_its_backups(archive, tmp_path):
-    archive.prune([])
-    os.utime(tmp_path / "archives/shop.json.gz", (0, 0))
-    assert (archive.prune([]).files, [*(tmp_path / "changes").iterdir()]) == (1, [])
+    archive_pruning.prune(archive, [])
+    for path in tmp_path.glob("archives/*.gz"):
+        os.utime(path, (0, 0))
+    assert (archive_pruning.prune(archive, []).files, segments_at(tmp_path)) == (1, [])
 
 
 def test_pruning_follows_the_retention_although_a_backup_of_other_data_centers_stays(archive, tmp_path):
-    assert archive.prune(BACKUPS).files == 0
+    assert archive_pruning.prune(archive, BACKUPS).files == 0
     assert prune(tmp_path, BACKUPS, Retention(newest=2)).files == 2
     assert replay(tmp_path, 5.5) == ("at3", b"34")
     with pytest.raises(ConfigError, match="no backup of the archive precedes"):
@@ -115,16 +123,15 @@ def test_the_last_copy_of_a_lost_cluster_keeps_its_changes(archive, tmp_path):
 
 
 def test_without_backups_only_a_running_archiver_keeps_changes(archive, tmp_path):
-    assert archive.prune([]).files == 8
-    archive.append(archive.ledger().model_copy(update={"run": ""}), [])
-    assert (archive.prune([]).files, [*(tmp_path / "changes").iterdir()]) == (1, [])
+    assert archive_pruning.prune(archive, []).files == 8
+    ArchiveWriter(archive).append(archive.ledger().model_copy(update={"run": ""}), [])
+    assert (archive_pruning.prune(archive, []).files, segments_at(tmp_path)) == (1, [])
 
 
 @pytest.mark.usefixtures("archive")
-@pytest.mark.parametrize("pattern", ["changes/*@000004-*", "archives/*.gz"])
 @pytest.mark.parametrize("damage", [lambda _: b"", lambda data: data[:-3], lambda data: data[:14] + b"?" + data[15:]])
-def test_damage_is_an_error_that_names_the_object(tmp_path, pattern, damage):
-    (path,) = tmp_path.glob(pattern)
+def test_damage_is_an_error_that_names_the_object(tmp_path, damage):
+    path = segments_at(tmp_path)[3]
     path.write_bytes(damage(path.read_bytes()))
     with pytest.raises(StorageError, match=path.name):
         replay(tmp_path, 5.5)
@@ -132,27 +139,37 @@ def test_damage_is_an_error_that_names_the_object(tmp_path, pattern, damage):
 
 @pytest.mark.usefixtures("archive")
 def test_a_missing_segment_is_an_error(tmp_path):
-    next(tmp_path.glob("changes/*@000004-*")).unlink()
+    segments_at(tmp_path)[3].unlink()
     with pytest.raises(StorageError, match="missing"):
         replay(tmp_path, 5.5)
     assert replay(tmp_path, 5.5, print) == ("at3", b"3")
 
 
+@pytest.mark.parametrize("archive", [1], indirect=True)
+def test_a_damaged_ledger_of_format_1_is_an_error(archive, tmp_path):
+    (tmp_path / "archives/shop.json.gz").write_bytes(b"")
+    with pytest.raises(StorageError, match=r"shop\.json\.gz is damaged"):
+        archive.ledger()
+
+
 @pytest.mark.parametrize("count", [23, 24, 256])
 def test_a_backlog_is_split_into_segments(archive, tmp_path, monkeypatch, count):
     monkeypatch.setattr(segments, "SEGMENT_BYTES", count)
-    archive.append(archive.ledger(), [Change(ms(9.8), b"x")] * (9 * count + 1))
+    ArchiveWriter(archive).append(
+        archive.ledger().model_copy(update={"until_ms": ms(10)}), [Change(ms(9.8), b"x")] * (9 * count + 1)
+    )
     assert archive.ledger().series[-1].segments == 11
     assert replay(tmp_path, None) == ("at7", b"789" + b"x" * (9 * count + 1))
 
 
 def test_oversized_segments_of_an_earlier_release_are_not_held_in_memory(archive, monkeypatch):
     for _ in range(8):
-        archive.append(archive.ledger(), [Change(ms(9.8), bytes(40_000))] * 100)
+        ArchiveWriter(archive).append(archive.ledger(), [Change(ms(9.8), bytes(40_000))] * 100)
     monkeypatch.setattr(segments, "SEGMENT_BYTES", 40_000)
+    ledger = archive.ledger()
     tracemalloc.start()
     try:
-        size = sum(len(one.payload) for one in archive.changes(archive.ledger(), ms(9.8), ms(10), lambda *_: None))
+        size = sum(len(one.payload) for one in archive.changes(ledger, ms(9.8), ms(10), lambda *_: None))
         assert tracemalloc.get_traced_memory()[1] < size / 2 == 16_000_000
     finally:
         tracemalloc.stop()
@@ -163,12 +180,12 @@ def test_pruning_deletes_as_it_lists_and_lists_no_segment_that_stays(archive, tm
 
     def noted(directory, folder, *bounds):
         for found in walk(directory, folder, *bounds):
-            listed.extend([found] if folder == "changes" else [])
+            listed.extend([found] if folder.startswith("changes") and "000009" not in folder else [])
             yield found
 
     monkeypatch.setattr(Directory, "walk", noted)
-    monkeypatch.setattr(archive_objects, "DELETES_QUEUED", 2)
-    archive.prune(BACKUPS[2:], lambda count: steps.append((count, len(listed))))
+    monkeypatch.setattr(archive_pruning, "DELETES_QUEUED", 2)
+    archive_pruning.prune(archive, BACKUPS[2:], lambda count: steps.append((count, len(listed))))
     assert (steps, len(listed)) == ([(2, 2), (4, 4), (6, 6)], 6)
     assert replay(tmp_path, None) == ("at7", b"789")
 
@@ -178,7 +195,7 @@ def test_pruning_removes_only_old_partial_files(archive, tmp_path):
     old.touch()
     new.touch()
     os.utime(old, (0, 0))
-    archive.prune(BACKUPS)
+    archive_pruning.prune(archive, BACKUPS)
     assert (old.exists(), new.exists()) == (False, True)
 
 

@@ -6,6 +6,7 @@ from crdtkv.archive.identity import Identity
 from crdtkv.archive.ledger import BucketState, Gap, Ledger, Rollback, Series, Source
 from crdtkv.archive.spans import Base
 from crdtkv.backup.archive_objects import Archive, bases_of
+from crdtkv.backup.archive_writer import ArchiveWriter
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import BucketCopy
 from crdtkv.backup.pruning import Pruning
@@ -46,7 +47,7 @@ def stored(tmp_path):
         for one in backups:
             repository.publish("run", one)
         if ledger:
-            Archive(repository.destination, "shop").append(ledger, [])
+            ArchiveWriter(Archive(repository.destination, "shop")).append(ledger, [])
         return repository
 
     return store

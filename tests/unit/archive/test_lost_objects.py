@@ -1,0 +1,119 @@
+"""In format 2, no object is rewritten, and the loss of one costs only the times that need its changes."""
+
+import gzip
+import shutil
+
+import pytest
+
+from crdtkv.archive.accounting import Change
+from crdtkv.archive.ledger import BucketState, Gap, Ledger, Rollback, Series
+from crdtkv.backup import segments
+from crdtkv.backup.archive_objects import Archive, archives_at
+from crdtkv.backup.archive_writer import ArchiveWriter
+from crdtkv.backup.destination import Directory
+from crdtkv.backup.recovery import checked_at, recoverable_at
+from crdtkv.errors import StorageError
+from tests.unit.archive.test_stored import backup, ms, segments_at
+
+BACKUPS = [backup(1.05), backup(3.55)]
+TIMES = [ms(hour + tenths / 10) for hour in range(1, 6) for tenths in (2, 4, 8)]
+
+
+class History:
+    """Five hours. Each has three changes, and an idle round after each."""
+
+    def __init__(self, directory, first_format=2):
+        self.archive = Archive(Directory(directory), "shop")
+        self.writer, self.ledger = ArchiveWriter(self.archive), Ledger(cluster="shop", run="a", buckets={"b": []})
+        for hour in range(1, 6):
+            self.ledger.format = first_format if hour < 3 else 2
+            self.begin(hour)
+            self.ledger.buckets["b"].append(BucketState(ms(hour), 0, {"ttl_s": hour}, True, True))
+            self.ledger.delays.append(Gap(ms(hour), ms(hour) + 1, "late"))
+            self.ledger.rollbacks.append(Rollback(ms(hour), ms(hour) + 1, "eu", {"eu": 3}))
+            for at_ms in TIMES[3 * hour - 3 : 3 * hour]:
+                self.round(at_ms, b"x")
+                self.round(at_ms + ms(0.1))
+
+    def begin(self, hour):
+        ledger, times = self.ledger, dict.fromkeys(("began_ms", "first_ms", "last_ms"), ms(hour))
+        ledger.series.append(Series(number=hour, run=ledger.run, replicated_ms={}, format=ledger.format, **times))
+
+    def round(self, at_ms, *payloads):
+        self.ledger.until_ms = self.ledger.series[-1].last_ms = at_ms
+        self.writer.append(self.ledger, [Change(at_ms, one) for one in payloads])
+
+
+def replayed(source, at_ms):
+    return [one.at_ms for one in source.archive.changes(source.ledger, source.from_ms, at_ms, lambda *_: None)]
+
+
+def served(directory):
+    """Return the times that are offered, having checked their changes."""
+    offered = set()
+    for source in checked_at(Directory(directory), BACKUPS):
+        for at_ms in [at_ms for at_ms in TIMES for first, last in source.spans if first <= at_ms <= last]:
+            assert replayed(source, at_ms) == [one for one in TIMES if source.base.began_ms < one <= at_ms]
+            offered.add(at_ms)
+    return sorted(offered)
+
+
+@pytest.mark.parametrize("lose", [lambda path: path.unlink(), lambda path: path.write_bytes(b"\x1f")])
+def test_any_one_object_costs_at_most_the_times_from_its_changes_to_the_next_backup(tmp_path, lose):
+    History(tmp_path)
+    needed = dict(zip([path for path in segments_at(tmp_path) if not path.suffix], TIMES, strict=True))
+    for path in [*segments_at(tmp_path), *tmp_path.glob("archives/*")]:
+        content, lost_ms = path.read_bytes(), needed.get(path, ms(9))
+        lose(path)
+        assert served(tmp_path) == [one for one in TIMES if one < lost_ms or lost_ms < ms(3.55) < one], path
+        path.write_bytes(content)
+
+
+def test_the_segments_alone_rebuild_the_ledger(tmp_path):
+    history = History(tmp_path)
+    assert history.archive.ledger() == history.ledger
+    shutil.rmtree(tmp_path / "archives")
+    assert [one.ledger() for one in archives_at(Directory(tmp_path))] == [history.ledger]
+    shutil.rmtree(tmp_path / "changes/2/shop/000002-a")
+    assert served(tmp_path) == TIMES[:3] + TIMES[8:]
+
+
+def test_an_archive_of_format_1_continues_and_its_ledger_is_not_indispensable_afterward(tmp_path):
+    History(tmp_path, first_format=1)
+    assert served(tmp_path) == TIMES
+    for path in tmp_path.glob("archives/*@*"):
+        path.unlink()
+    assert served(tmp_path) == TIMES
+
+
+def test_a_damaged_last_segment_is_not_passed_over(tmp_path):
+    History(tmp_path).round(ms(5.95), b"x")
+    segments_at(tmp_path)[-1].write_bytes(b"")
+    source = recoverable_at(Directory(tmp_path), BACKUPS)[-1]
+    assert source.spans[-1].last_ms < source.ledger.last_ms == ms(5.95)
+    with pytest.raises(StorageError, match="damaged"):
+        replayed(source, ms(5.95))
+
+
+def test_a_round_that_was_not_stored_whole_does_not_count(tmp_path, monkeypatch):
+    history = History(tmp_path)
+    before = history.archive.ledger()
+    monkeypatch.setattr(segments, "SEGMENT_BYTES", 1)
+    history.round(ms(5.95), b"x", b"y")
+    segments_at(tmp_path)[-1].unlink()
+    assert history.archive.ledger() == before
+
+
+def test_the_late_segments_of_a_displaced_run_do_not_count(tmp_path):
+    history = History(tmp_path)
+    successor = history.archive.ledger().model_copy(update={"run": "0"})
+    ArchiveWriter(history.archive).append(successor, [])
+    history.round(ms(5.95), b"x")
+    assert history.archive.ledger() == successor
+
+
+def test_a_later_format_is_not_taken_for_damage(tmp_path):
+    archive = History(tmp_path).archive
+    max(tmp_path.glob("archives/*")).write_bytes(gzip.compress(b'{"format": 3, "cluster": "shop"}'))
+    with pytest.raises(StorageError, match="later version"):
+        archive.ledger()
