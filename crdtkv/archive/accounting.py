@@ -277,8 +277,8 @@ class Round:
             or any(last.replicated_ms.get(name, 0) <= lost_ms < at_ms for name, at_ms in replicated_ms.items())
         ):
             times = {"began_ms": now_ms, "first_ms": now_ms, "last_ms": now_ms}
-            last = Series(number=last.number + 1 if last else 1, run=ledger.run, replicated_ms=replicated_ms, **times)
-            last.format = ledger.format
+            number = last.number + 1 if last else 1
+            last = Series(number=number, run=ledger.run, format=ledger.format, replicated_ms=replicated_ms, **times)
             ledger.series.append(last)
         last.first_ms, last.last_ms = min([last.first_ms, *times_ms]), max([last.last_ms, now_ms, *times_ms])
 

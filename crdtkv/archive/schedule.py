@@ -45,5 +45,5 @@ def _facts_of(ledger: Ledger) -> object:
         node: (one.chain, [*one.runs], one.is_absent, one.has_backlog, one.heard_ms == ledger.polled_ms)
         for node, one in ledger.sources.items()
     }
-    histories = [one[-1:] for one in (ledger.delays, ledger.rollbacks, *ledger.buckets.values())]
+    histories = ledger.delays[-1:], ledger.rollbacks[-1:], [one[-1:] for one in ledger.buckets.values()]
     return sources, histories, ledger.model_dump(include={"losses", "identity", "memberships", "misdated_ms"})

@@ -48,7 +48,7 @@ class Archive:
         if summaries := self.layout.summaries_in(listed):
             return summaries[-1]
         ledger = self.ledger()
-        return ledger and Numbered(ledger.summary, ledger.run)
+        return Numbered(ledger.summary, ledger.run) if ledger else None
 
     def ledger(self) -> Ledger | None:
         """Return the ledger, None if the archive has not begun."""
