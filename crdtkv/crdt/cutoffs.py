@@ -25,6 +25,8 @@ from crdtkv.errors import InvalidRequest
 SET_EXPIRY: Final = "set_expiry"
 #: As its argument: members and fields also lose their own times to live.
 LIFT: Final = "lift"
+#: Such a cutoff covers this dot, which is no write, so that `cover` lifts the concurrent writes too.
+LIFTS: Final = Dot("!lifts", 1)
 #: A node's own operation after a merge: a cutoff that has not passed covers the concurrent writes that have arrived,
 #: or is removed if a concurrent operation has emptied the key.
 COVER: Final = "cover"

@@ -22,6 +22,7 @@ from crdtkv.crdt.cutoffs import (
     COVER,
     FOREVER,
     LIFT,
+    LIFTS,
     NO_CUTOFFS,
     SET_EXPIRY,
     Cutoff,
@@ -91,6 +92,15 @@ class Timed:
         cutoff = cutoff_of(self.cutoffs)
         return cutoff is not None and cutoff <= now
 
+    def unlifted(self, now: HybridTimestamp) -> set[Dot]:
+        """Return the live dots that have their own expiry only because they were concurrent with a lift."""
+        if not self.expiries or not any(LIFTS in one.covered for one in self.cutoffs.values()):
+            return set()
+        covered = covered_by_any(self.cutoffs.values())
+        if covered.descends(self.context) or self.is_past(now):
+            return set()
+        return {dot for dot, at in self.expiries.items() if at > now and dot not in covered}
+
     def needs_cover(self, now: HybridTimestamp) -> bool:
         """Return whether a cutoff that has not passed must be inherited anew, or the key was emptied meanwhile."""
         if self.is_past(now):
@@ -99,7 +109,7 @@ class Timed:
             return True
         if self.state.type_tag in REPLACED_WHOLE:
             return is_overruled(self.cutoffs)
-        if not set_ones(self.cutoffs) or is_outlived(self.cutoffs):
+        if not set_ones(self.cutoffs) or is_outlived(self.cutoffs) or self.unlifted(now):
             return True
         if cutoff_of(self.cutoffs) is None:
             return False
@@ -142,10 +152,11 @@ class Operation:
 
 def delta_of(stored: Timed, operation: Operation) -> Timed:
     """Return the delta of an operation. Raises the errors of `Entry.delta`."""
-    if operation.name == SET_EXPIRY and operation.arguments == [LIFT] and isinstance(stored.state, Parts):
+    if operation.name == SET_EXPIRY and operation.arguments == [LIFT] and stored.state.type_tag not in REPLACED_WHOLE:
         return _lifting(stored, operation)
     if operation.name in (SET_EXPIRY, COVER):
-        return _renewal(stored, operation)
+        renewal = _renewal(stored, operation)
+        return _lifted(stored, stored.unlifted(operation.now), renewal) if operation.name == COVER else renewal
     if operation.name in (PRUNE, VOID):
         return _pruned(stored, operation)
     if operation.name == CLEAR:
@@ -215,18 +226,34 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
 
 
 def _lifting(stored: Timed, operation: Operation) -> Timed:
-    """Carry out `set_expiry lift` on a collection: repeat the live values that expire, without their expiries.
+    """Carry out `set_expiry lift`. A value without parts loses its own expiry by any `set_expiry`."""
+    now = operation.now
+    plain = _renewal(stored, Operation(SET_EXPIRY, [], operation.event, operation.seen, operation.expires_at, now))
+    cutoff = plain.cutoffs.get(operation.event.dot)
+    if cutoff is None:
+        return plain
+    marked = {operation.event.dot: Cutoff(cutoff.at, cutoff.covered.with_dot(LIFTS))}
+    renewal = Timed(plain.state, plain.context, plain.expiries, marked)
+    if not isinstance(stored.state, Parts):
+        return renewal
+    whole = plain if stored.is_past(now) else stored
+    return _lifted(whole, {dot for dot, at in whole.expiries.items() if at > now}, renewal)
+
+
+def _lifted(stored: Timed, dots: set[Dot], renewal: Timed) -> Timed:
+    """Return a renewal that also repeats the values of some dots, without their expiries.
 
     They keep their dots, so no increment counts twice, and a concurrent removal wins.
     """
-    now = operation.now
-    renewal = _renewal(stored, Operation(SET_EXPIRY, [], operation.event, operation.seen, operation.expires_at, now))
-    if not renewal.cutoffs or not stored.expiries:
+    if not dots or not renewal.cutoffs:
         return renewal
-    whole: Any = renewal.state if stored.is_past(now) else stored.state
-    state = whole.only(whole.containing({dot for dot, at in stored.expiries.items() if at > now}))
-    expired = {dot: at for dot, at in expiries_of(state, stored.expiries).items() if at <= now}
-    return Timed(state, CausalContext(cloud=state.dots()), expired, NO_CUTOFFS).merge(renewal)
+    state: Any = stored.state
+    context, cutoffs = stored.context, stored.cutoffs
+    if isinstance(stored.state, Parts):
+        state = state.only(state.containing(dots))
+        context, cutoffs = CausalContext(cloud=state.dots()), NO_CUTOFFS
+    kept = {dot: at for dot, at in expiries_of(state, stored.expiries).items() if dot not in dots}
+    return Timed(state, context, kept, cutoffs).merge(renewal)
 
 
 def _pruned(stored: Timed, operation: Operation) -> Timed:

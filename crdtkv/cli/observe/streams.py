@@ -62,7 +62,7 @@ def list_streams(config: ConfigFile = CONFIG, json_output: Json = False) -> None
 def report(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     """Show the backlog of each consumer.
 
-    The exit code is 1 if a NATS server does not answer.
+    The exit code is 1 if a data center's NATS does not answer.
     """
     found, is_whole = _streams(config)
     rows = [

@@ -234,7 +234,7 @@ class StoredKeys(Keyspace):
             async with self._turns.of(key):
                 pass
         if type_tag != "register" and self.lifts:
-            step, guard = _under_default_ttl(type_tag, step, guard, ttl_s)
+            step, guard = _under_default_ttl(step, guard, ttl_s)
         executor, identity, (operation, *arguments) = self._executor, self.scope.ref(type_tag, key).identity, step
         is_ending = (arguments[0][0] if operation == SEQUENCE and type_tag == "counter" else operation) in _ENDINGS
         level = self.level(type_tag) if is_ending else self.scope.level(None)
@@ -507,12 +507,12 @@ class StoredKeys(Keyspace):
         return reply
 
 
-def _under_default_ttl(type_tag: str, step: Step, guard: Guard, ttl_s: float | None) -> tuple[Step, Guard]:
+def _under_default_ttl(step: Step, guard: Guard, ttl_s: float | None) -> tuple[Step, Guard]:
     """Return a write in such a form that the default time to live ends no part of a key whose expiry was set."""
     if step == [SET_EXPIRY]:
-        return [SET_EXPIRY, LIFT] if type_tag in COLLECTIONS else step, guard
+        return [SET_EXPIRY, LIFT], guard
     if step[0] == SEQUENCE and step[-1] == [SET_EXPIRY]:
-        return [*step[:-1], [SET_EXPIRY, LIFT]] if type_tag in COLLECTIONS else step, guard
+        return [*step[:-1], [SET_EXPIRY, LIFT]], guard
     if ttl_s is None and renews(step):
         guard = guard_with((terms_in(guard) or Terms(guard))._replace(follows_key=True))
     return step, guard

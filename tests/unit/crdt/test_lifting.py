@@ -8,7 +8,7 @@ import pytest
 
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
-from crdtkv.crdt.cutoffs import LIFT, SET_EXPIRY
+from crdtkv.crdt.cutoffs import COVER, LIFT, SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from tests.randomness import scaled
 
@@ -19,6 +19,12 @@ def after(entry, actor, now, expires_at, operation, *arguments):
     result = entry.merge(Entry.from_peer(delta.to_bytes(), entry.type_tag))
     assert not result.context.cloud
     return Entry.from_peer(result.to_bytes(), entry.type_tag)
+
+
+def covered(entry, actor, now=60):
+    result = after(entry, actor, now, None, COVER) if entry.needs_cover(now) else entry
+    assert not result.needs_cover(now)
+    return result
 
 
 def lifted(entry, actor, now=50):
@@ -87,7 +93,7 @@ def test_a_lift_changes_no_value_and_replicas_converge(type_tag, size):
             actor, other = random.sample("abc", 2)
             entry, end, draw = held[actor], now + random.choice((2, 5, 100)), random.random()
             if draw < 0.3:
-                held[actor] = entry.merge(held[other])
+                held[actor] = covered(entry.merge(held[other]), actor, now)
             elif draw < 0.5:
                 held[actor] = after(entry, actor, now, end, SET_EXPIRY, LIFT)
                 shown = entry.state_at(now)
@@ -97,3 +103,26 @@ def test_a_lift_changes_no_value_and_replicas_converge(type_tag, size):
                 write = random.choice(WRITES[type_tag](b"%d" % random.randrange(3)))
                 held[actor] = after(entry, actor, now, end, *write)
         assert len({reduce(Entry.merge, order) for order in permutations(held.values())}) == 1
+
+
+@pytest.mark.parametrize("cutoff", [1000, None])
+@pytest.mark.parametrize("writer", "ac")
+@pytest.mark.parametrize(
+    ("type_tag", "write"),
+    [("counter", ("increment", 1)), *((tag, one) for tag in WRITES for one in WRITES[tag](b"m")[:-1])],
+)
+def test_a_concurrent_write_lasts_as_long_as_the_key(type_tag, write, writer, cutoff):
+    entry = after(Entry.empty(type_tag), "a", 1, 100, *write)
+    written = after(entry, writer, 50, 150, *write)
+    merged = written.merge(after(entry, "b", 50, cutoff, SET_EXPIRY, LIFT))
+    result = covered(merged, writer).merge(covered(merged, "b")).merge(written)
+    assert result.state_at(999).to_wire() == written.state.to_wire()
+    assert result.state_at(1000).is_empty == bool(cutoff)
+
+
+def test_a_later_write_keeps_its_own_ttl_and_so_does_one_beside_a_plain_expiry():
+    entry = after(Entry.empty("set"), "a", 1, None, "add", b"first")
+    concurrent = after(entry, "a", 50, 150, "add", b"concurrent")
+    later = after(lifted(entry, "b"), "b", 55, 150, "add", b"later")
+    assert {*covered(later.merge(concurrent), "b").state_at(999).groups} == {b"first", b"concurrent"}
+    assert covered(after(entry, "b", 50, 1000, SET_EXPIRY).merge(concurrent), "b").state_at(999).count == 1
