@@ -135,12 +135,7 @@ class Round:
     def _set_back(self) -> None:
         """Give up the times that will occur again."""
         ledger, now_ms = self._ledger, self._now_ms
-        for gaps in (ledger.losses, ledger.delays):
-            gaps[:] = [gap._replace(until_ms=min(gap.until_ms, now_ms)) for gap in gaps if gap.from_ms < now_ms]
-        for history in ledger.buckets.values():
-            history[:] = [one._replace(at_ms=min(one.at_ms, now_ms)) for one in history]
-        for series in ledger.series:
-            series.last_ms = min(series.last_ms, now_ms - SKEW_MS)
+        end_history_at(ledger, now_ms)
         ledger.sources, ledger.until_ms = {}, min(ledger.until_ms, now_ms - SKEW_MS)
         self._lose(ledger.until_ms, _SET_BACK)
 
@@ -281,6 +276,16 @@ class Round:
             last = Series(number=number, run=ledger.run, format=ledger.format, replicated_ms=replicated_ms, **times)
             ledger.series.append(last)
         last.first_ms, last.last_ms = min([last.first_ms, *times_ms]), max([last.last_ms, now_ms, *times_ms])
+
+
+def end_history_at(ledger: Ledger, now_ms: int) -> None:
+    """Leave nothing dated after the time to which the clocks were set back."""
+    for gaps in (ledger.losses, ledger.delays):
+        gaps[:] = [gap._replace(until_ms=min(gap.until_ms, now_ms)) for gap in gaps if gap.from_ms < now_ms]
+    for history in ledger.buckets.values():
+        history[:] = [one._replace(at_ms=min(one.at_ms, now_ms)) for one in history]
+    for series in ledger.series:
+        series.last_ms = min(series.last_ms, now_ms - SKEW_MS)
 
 
 def _rank_of(state: BucketState) -> tuple[int, bool]:

@@ -6,7 +6,7 @@ rebuilds the ledger.
 
 from functools import reduce
 
-from crdtkv.archive.accounting import SKEW_MS
+from crdtkv.archive.accounting import SKEW_MS, end_history_at
 from crdtkv.archive.ledger import Gap, Ledger, with_gap
 
 
@@ -21,10 +21,14 @@ def excerpt_of(ledger: Ledger) -> Ledger:
 def continued(earlier: Ledger | None, excerpt: Ledger) -> Ledger:
     """Return the ledger of an excerpt. Any history that neither of the two has counts as a loss."""
     earlier, first = earlier or Ledger(cluster=excerpt.cluster), excerpt.series[0]
+    is_new = all(one.number < excerpt.series[-1].number for one in earlier.series)
+    if (began_ms := excerpt.series[-1].began_ms) < earlier.polled_ms - SKEW_MS and is_new:
+        end_history_at(earlier := earlier.model_copy(deep=True), began_ms)
     before = [one for one in earlier.series if one.number < first.number]
     losses = [*excerpt.losses]
     is_adjacent = any(one.number >= first.number for one in earlier.series)
-    if first.number > 1 and not is_adjacent:
+    is_whole = first.number == 1 or len(excerpt.series) == 1  # all others were pruned
+    if not (is_whole or is_adjacent):
         losses.append(Gap(earlier.until_ms, first.last_ms, "objects of the archive are missing"))
     history = {
         "series": before + excerpt.series,

@@ -113,6 +113,8 @@ class Ledger(BaseModel):
     identity: Identity = Identity()
     identified_ms: int = 0
     is_inherited: bool = False
+    #: The floor when the archiver last looked. The history before it may have been forgotten.
+    floor_ms: int = 0
     #: Every write before this time is in the archive, or in one of the losses.
     until_ms: int = 0
     #: The time of the last reports, and of the last ones to which every data center has contributed.

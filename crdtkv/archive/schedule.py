@@ -46,4 +46,10 @@ def _facts_of(ledger: Ledger) -> object:
         for node, one in ledger.sources.items()
     }
     histories = ledger.delays[-1:], ledger.rollbacks[-1:], [one[-1:] for one in ledger.buckets.values()]
-    return sources, histories, ledger.model_dump(include={"losses", "identity", "memberships", "misdated_ms"})
+    is_stalled = ledger.until_ms < ledger.polled_ms - RESOLUTION_MS
+    return (
+        sources,
+        histories,
+        is_stalled,
+        ledger.model_dump(include={"losses", "identity", "memberships", "misdated_ms"}),
+    )

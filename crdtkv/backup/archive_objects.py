@@ -52,23 +52,28 @@ class Archive:
 
     def ledger(self) -> Ledger | None:
         """Return the ledger, None if the archive has not begun."""
-        layout, ledger, damage = self.layout, None, None
+        damage: list[UnreadableObject] = []
+        ledger = self.summary(damage.append)
+        for series in numbered_in(self.destination.folders(self.layout.all_series)):
+            if not (ledger and ledger.series) or series.number >= ledger.series[-1].number:
+                ledger = self._continued(ledger, series)
+        if ledger is None and damage:
+            raise damage[0]
+        return ledger
+
+    def summary(self, skip: Callable[[UnreadableObject], None] = lambda _: None) -> Ledger | None:
+        """Return the newest intact summary, or the ledger of format 1."""
+        layout = self.layout
         for key in [*map(layout.summary, reversed(layout.summaries_in(self.listing()))), layout.first_ledger]:
             try:
                 content = self._read(key)
             except MissingObject:
                 continue
             except UnreadableObject as error:
-                damage = error
-                continue
-            ledger = self._parsed(key, content)
-            break
-        for series in numbered_in(self.destination.folders(layout.all_series)):
-            if not (ledger and ledger.series) or series.number >= ledger.series[-1].number:
-                ledger = self._continued(ledger, series)
-        if ledger is None and damage:
-            raise damage
-        return ledger
+                skip(error)
+            else:
+                return self._parsed(key, content)
+        return None
 
     def has_first_summary(self) -> bool:
         """Return whether an intact summary has taken the place of the ledger of format 1."""
@@ -76,13 +81,14 @@ class Archive:
             return self._parsed(self.layout.first_ledger, self._read(self.layout.first_ledger)).format > 1
         return False
 
-    def floor_ms(self) -> int:
-        """Return the floor. If that is lost, pruned segments count as missing ones."""
+    def floor_ms(self, ledger: Ledger) -> int:
+        """Return the floor. If it is lost before a ledger has it, pruned segments count as missing ones."""
         if floors_ms := self.layout.times_in(FLOOR, self.listing()):
-            return max(floors_ms)
-        with contextlib.suppress(*_UNUSABLE, ValueError):
-            return int(self._read(self.layout.first_floor))
-        return 0
+            return max(ledger.floor_ms, *floors_ms)
+        harmless = _UNUSABLE if ledger.floor_ms else (MissingObject,)
+        with contextlib.suppress(*harmless), self._parsing(self.layout.first_floor):
+            return max(ledger.floor_ms, int(self._read(self.layout.first_floor)))
+        return ledger.floor_ms
 
     def set_floor(self, ledger: Ledger, floor_ms: int, may_lower: bool = False) -> None:
         """Store the floor in the format of a ledger."""
@@ -99,10 +105,10 @@ class Archive:
     def check(self, ledger: Ledger, series: Series) -> list[str]:
         """Enter the segments of a series that a listing shows to be lost into its ledger; return their keys."""
         lost = [one for one in self._segments(series) if one.is_lost]
-        if lost and series.last_ms < self.floor_ms():
+        if lost and series.last_ms < self.floor_ms(ledger):
             return []
         for one in lost:
-            ledger.losses = with_gap(ledger.losses, one.gap)
+            ledger.losses = with_gap(ledger.losses, one.until(series.last_ms).gap)
         return [one.name for one in lost]
 
     def changes(
@@ -154,11 +160,8 @@ class Archive:
                 if ledger is None or (excerpt.summary, excerpt.run) >= (ledger.summary, ledger.run):
                     ledger = continued(ledger, excerpt)
                 break
-        if damaged and ledger and ledger.series and (ledger.series[-1].number, ledger.run) == series:
-            last, name = ledger.series[-1], damaged[0]
-            if name.segments > last.segments:  # or `latest` would pass over its changes in silence
-                last.segments, last.last_ms = name.segments, name.last_ms
-                ledger.losses = with_gap(ledger.losses, Segment("", ledger.until_ms, name.last_ms, 0).gap)
+        if damaged and ledger:
+            _count_as_lost(ledger, series, damaged[0])
         return ledger
 
     def _excerpt_in(self, key: str) -> str:
@@ -202,6 +205,17 @@ class Archive:
             raise UnreadableObject(
                 f"{self.destination.shown}/{key} is damaged, or was written by a later version of crdtkv"
             ) from None
+
+
+def _count_as_lost(ledger: Ledger, series: Numbered, name: SegmentName) -> None:
+    """Enter the unreadable end of an archive, or `latest` would pass over its changes in silence."""
+    if not ledger.series or series.number > ledger.series[-1].number:
+        times = dict.fromkeys(("began_ms", "first_ms", "last_ms"), min(ledger.until_ms, name.last_ms))
+        ledger.series.append(Series(**series._asdict(), format=2, replicated_ms=ledger.replicated_ms, **times))
+    elif (ledger.series[-1].number, ledger.run) != series or name.segments <= ledger.series[-1].segments:
+        return
+    ledger.series[-1].segments, ledger.series[-1].last_ms = name.segments, name.last_ms
+    ledger.losses = with_gap(ledger.losses, Segment(str(name), ledger.until_ms, name.last_ms, name.size).gap)
 
 
 def archives_at(destination: Destination) -> list[Archive]:

@@ -27,7 +27,7 @@ def prune(archive: Archive, manifests: Iterable[Manifest], progress: Callable[[i
     if ledger is None or not ledger.series:
         return Swept(0, 0)
     starts_ms = [base.from_ms or base.began_ms for base in bases_of(ledger, manifests)]
-    floor_ms = max(archive.floor_ms(), min(starts_ms) - SKEW_MS if starts_ms else ledger.last_ms + 1)
+    floor_ms = max(archive.floor_ms(ledger), min(starts_ms) - SKEW_MS if starts_ms else ledger.last_ms + 1)
     archive.set_floor(ledger, floor_ms)
     last, summaries = ledger.series[-1], [*map(layout.summary, layout.summaries_in(listed))]
     # An archiver may still extend the last series, unless it was stopped or has been gone for long.
@@ -39,6 +39,8 @@ def prune(archive: Archive, manifests: Iterable[Manifest], progress: Callable[[i
     is_open = not is_gone and ledger.run == last.run and floor_ms < last.began_ms + 2 * SERIES_MS
     kept = {one.number for one in ledger.series if one.last_ms >= floor_ms}
     kept |= {last.number} if is_open else set()
+    if archive.summary() is None:  # then the ledger may lack series that are needed
+        kept |= {*range(ledger.series[0].number)}
     reached = [layout.time(WANTED, at_ms) for at_ms in layout.times_in(WANTED, listed) if at_ms <= ledger.until_ms]
     for key in summaries[:-SUMMARIES_KEPT] + reached:
         destination.delete(key)

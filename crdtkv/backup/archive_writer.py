@@ -51,6 +51,10 @@ class ArchiveWriter:
             for one in earlier[: 1 - SUMMARIES_KEPT]:
                 self._archive.destination.delete(self._layout.summary(one))
 
+    def summarize_next(self) -> None:
+        """Store a summary with the next round, because history that no excerpt has was changed."""
+        self._summarized = "", 0
+
     def _append_segments(self, ledger: Ledger, batches: list[list[Change]]) -> None:
         """Only the last segment of a round has the excerpt, so a round counts as a whole or not at all."""
         for batch in batches:

@@ -81,7 +81,7 @@ def recoverable_in(ledgers: Mapping[Archive, Ledger], manifests: Collection[Mani
     """Return the same for ledgers that have been read."""
     found = []
     for archive, ledger in ledgers.items():
-        floor_ms = archive.floor_ms()
+        floor_ms = archive.floor_ms(ledger)
         bases = [base for base in bases_of(ledger, manifests) if base.began_ms > floor_ms]
         found += [Recoverable(archive, ledger, base, spans_of(ledger, base, floor_ms)) for base in bases]
     return found

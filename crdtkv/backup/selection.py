@@ -17,9 +17,10 @@ from crdtkv.backup.emptied import emptied_in
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.recovery import Recoverable, choose, recoverable_at, recoverable_in
 from crdtkv.backup.repository import LATEST, Repository, Skip
+from crdtkv.backup.series_index import LOST
 from crdtkv.backup.timelines import Timeline, in_service, timelines_of
 from crdtkv.backup.times import shown_time
-from crdtkv.errors import ConfigError
+from crdtkv.errors import ConfigError, StorageError
 from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 
@@ -190,6 +191,11 @@ class Selection:
     def _check_end(self, found: list[Recoverable], exact_ms: int) -> None:
         """Refuse to write the data of the last exact time if an archive has later writes."""
         last = max(found, key=lambda one: one.ledger.last_ms)
+        if last.obstacle_after(exact_ms) == LOST:
+            problem = f"{LOST} after {shown_time(exact_ms)}"
+            if self._purpose.cluster or self._purpose.only_checks:
+                raise StorageError(f"{problem}: pass that time, or recover the rest with --allow-incomplete")
+            self._note(problem)
         if last.ledger.last_ms <= exact_ms + RESOLUTION_MS:
             return
         until = shown_time(last.ledger.last_ms)

@@ -12,6 +12,7 @@ from crdtkv.archive.ledger import Gap, Series
 from crdtkv.backup.destination import Stored
 from crdtkv.wire.archive_marks import RESOLUTION_MS
 
+LOST = "a segment is missing or damaged"
 _NAME = re.compile("-".join(["([0-9]{1,19})"] * 5) + r"(\.idle)?")
 
 
@@ -38,10 +39,14 @@ class Segment(NamedTuple):
     size: int
     is_lost: bool = False
 
+    def until(self, last_ms: int) -> "Segment":
+        """Return it without later times, which its series has given up because the clocks were set back."""
+        return self._replace(after_ms=min(self.after_ms, last_ms), last_ms=min(self.last_ms, last_ms))
+
     @property
     def gap(self) -> Gap:
         """The loss without it. A replay begins somewhat before its backup."""
-        return Gap(self.after_ms, self.last_ms + RESOLUTION_MS, "a segment is missing or damaged")
+        return Gap(self.after_ms, self.last_ms + RESOLUTION_MS, LOST)
 
 
 def names_in(listing: Mapping[str, Stored]) -> list[SegmentName]:

@@ -79,7 +79,7 @@ class Archiver:
         self._clients: dict[str, Client] = {}
         self._listed: dict[str, Stored] = {}
         self._manifests: list[Manifest] = []
-        self._floor_ms = self._checked_series = 0
+        self._checked_series = 0
         self._check_at_s = 0.0
         self._asked_at_s: dict[str, float] = {}
         self._list_at_s = self._back_up_at_s = self._pause_s = 0.0
@@ -89,7 +89,7 @@ class Archiver:
     @property
     def recoverable_ms(self) -> int:
         """The latest time that can be recovered, 0 if there is none."""
-        spans = [span for base in self._bases for span in spans_of(self._ledger, base, self._floor_ms)]
+        spans = [span for base in self._bases for span in spans_of(self._ledger, base, self._ledger.floor_ms)]
         return max([span.last_ms for span in spans], default=0)
 
     async def run(self, once_within_s: float | None = None) -> None:
@@ -155,7 +155,7 @@ class Archiver:
 
     @property
     def _has_current_base(self) -> bool:
-        return any(is_current(self._ledger, base, self._floor_ms) for base in self._bases)
+        return any(is_current(self._ledger, base, self._ledger.floor_ms) for base in self._bases)
 
     def _new_tails(self) -> dict[str, Tail]:
         return {name: Tail(self._config, name, self._ledger.receivers_in(name)) for name in self._config.datacenters}
@@ -262,11 +262,11 @@ class Archiver:
                 stored.written_ms = self._now_ms() - STANDBY_MS  # it has gone on writing
 
     async def _show_life(self, datacenter: str) -> None:
-        """Keep the nodes hearing from this run while a round waits for another data center or the destination."""
+        """Keep the nodes hearing from this run while a round waits, but not once it hangs."""
         while True:
             await asyncio.sleep(ROUND_S / 2)
-            is_overdue = time.monotonic() > self._asked_at_s.get(datacenter, 0) + ROUND_S + 0.5
-            if is_overdue and self._ledger.format > 1 and (client := self._clients.get(datacenter)):
+            waited_s, client = time.monotonic() - self._asked_at_s.get(datacenter, 0), self._clients.get(datacenter)
+            if ROUND_S + 0.5 < waited_s < UNWITNESSED_MS / 1000 and self._ledger.format > 1 and client:
                 with contextlib.suppress(CrdtkvError):
                     await _answers(client, "follow", f"{self._ledger.name}/0", self._ledger.run)
 
@@ -394,14 +394,15 @@ class Archiver:
             series = ([one for one in filled if one.number < self._checked_series] or filled)[-1]
             self._checked_series, before = series.number, ledger.losses
             if (lost := self._archive.check(ledger, series)) and ledger.losses != before:
+                self._writer.summarize_next()
                 self._note(f"the archive has a gap until the next backup: {lost[0]} is missing or truncated")
 
     def _reject_future(self) -> None:
         """Undo what was dated by clocks that have since been corrected."""
         now_ms = self._ledger.polled_ms
         self._ledger.misdated_ms |= {base.began_ms for base in self._bases if base.ended_ms > now_ms + SKEW_MS}
-        if self._floor_ms > now_ms + SKEW_MS:
-            self._floor_ms = now_ms
+        if self._ledger.floor_ms > now_ms + SKEW_MS:
+            self._ledger.floor_ms = now_ms
             self._archive.set_floor(self._ledger, now_ms, may_lower=True)
 
     def _rebuilt(self, reports: Collection[Report]) -> list[str]:
@@ -426,13 +427,13 @@ class Archiver:
     def _list(self) -> None:
         self._list_at_s = time.monotonic() + LIST_EVERY_S
         self._list_backups()
-        self._floor_ms = self._archive.floor_ms()
-        self._ledger.forget_before(self._floor_ms)
+        self._ledger.floor_ms = self._archive.floor_ms(self._ledger)
+        self._ledger.forget_before(self._ledger.floor_ms)
 
     def _close_gap(self, this: Round) -> None:
         """Begin a backup if none is current, and one would be."""
         ledger = self._ledger
-        current = [base.ended_ms for base in self._bases if is_current(ledger, base, self._floor_ms)]
+        current = [base.ended_ms for base in self._bases if is_current(ledger, base, self._ledger.floor_ms)]
         self._tell("current", [shown_time(min(current))] if current else [], "times from {} on can be recovered")
         if not current and ledger.polled_ms > ledger.lost_until_ms + AWAITED_MS:
             self._tell("replication", ledger.unreplicated, "the next backup waits for the writes of {} to replicate")

@@ -96,3 +96,18 @@ def test_stop_ends_an_idle_archiver_and_its_standby():
                 one.task.result()
 
     played(scene)
+
+
+def test_a_standby_displaces_an_archiver_that_hangs(monkeypatch):
+    def scene(story):
+        standby = story.oracle.run("follow", is_service=True)
+        story._hold()
+        with monkeypatch.context() as patch:
+            patch.setattr(Tail, "read", lambda *_: asyncio.sleep(1000))
+            story.machine.sleep(3)
+        story.machine.sleep(100)
+        story.archiver = standby
+        story._work()
+        assert story.oracle.can_recover(story.now_s - 5)
+
+    played(scene)

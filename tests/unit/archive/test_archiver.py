@@ -45,7 +45,7 @@ def test_backups_and_a_floor_from_a_clock_that_was_ahead_are_set_aside(tmp_path,
     archiver._take_over("1")
     archiver._manifests = [backup(1), backup(9)]
     archiver._reject_future()
-    assert ([base.name for base in archiver._bases], archive.floor_ms()) == (["at1"], ms(5))
+    assert ([base.name for base in archiver._bases], archive.floor_ms(archiver._ledger)) == (["at1"], ms(5))
 
 
 @pytest.mark.asyncio

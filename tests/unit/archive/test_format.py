@@ -18,6 +18,6 @@ def test_format_1_with_a_write_in_each_data_center_and_then_a_loss(after_ms, key
     (archive,) = archives_at(Directory(Path(__file__).with_name("format_1")))
     ledger = archive.ledger()
     base = base_of(ledger, "backup", (BACKUP_MS, BACKUP_MS), ("eu", "us"))
-    assert spans_of(ledger, base, archive.floor_ms()) == [(BACKUP_MS, BACKUP_MS + 2000)]
+    assert spans_of(ledger, base, archive.floor_ms(ledger)) == [(BACKUP_MS, BACKUP_MS + 2000)]
     messages = [one.payload for one in archive.changes(ledger, BACKUP_MS, BACKUP_MS + after_ms, lambda *_: None)]
     assert [parse_identity(identity).key for one in messages for identity, _ in entries_in(one, {b"orders": 0})] == keys

@@ -5,13 +5,16 @@ import shutil
 
 import pytest
 
-from crdtkv.archive.accounting import Change
+from crdtkv.archive.accounting import Change, end_history_at
 from crdtkv.archive.ledger import BucketState, Gap, Ledger, Rollback, Series
 from crdtkv.backup import segments
 from crdtkv.backup.archive_objects import Archive, archives_at
+from crdtkv.backup.archive_pruning import prune
 from crdtkv.backup.archive_writer import ArchiveWriter
 from crdtkv.backup.destination import Directory
 from crdtkv.backup.recovery import checked_at, recoverable_at
+from crdtkv.backup.repository import Repository
+from crdtkv.backup.selection import Purpose, Selection
 from crdtkv.errors import StorageError
 from tests.unit.archive.test_stored import backup, ms, segments_at
 
@@ -40,7 +43,7 @@ class History:
         ledger.series.append(Series(number=hour, run=ledger.run, replicated_ms={}, format=ledger.format, **times))
 
     def round(self, at_ms, *payloads):
-        self.ledger.until_ms = self.ledger.series[-1].last_ms = at_ms
+        self.ledger.until_ms = self.ledger.polled_ms = self.ledger.series[-1].last_ms = at_ms
         self.writer.append(self.ledger, [Change(at_ms, one) for one in payloads])
 
 
@@ -117,3 +120,43 @@ def test_a_later_format_is_not_taken_for_damage(tmp_path):
     max(tmp_path.glob("archives/*")).write_bytes(gzip.compress(b'{"format": 3, "cluster": "shop"}'))
     with pytest.raises(StorageError, match="later version"):
         archive.ledger()
+
+
+def test_an_unreadable_last_hour_fails_a_check_of_the_latest_time(tmp_path):
+    History(tmp_path)
+    for path in [*tmp_path.glob("changes/2/shop/000005-a/*"), max(tmp_path.glob("archives/*"))]:
+        path.write_bytes(b"")
+    with pytest.raises(StorageError, match="missing or damaged after"):
+        Selection(Repository(Directory(tmp_path)), (), Purpose(only_checks=True), print).at(BACKUPS, None, False)
+
+
+@pytest.mark.parametrize("lost", ["floor-*", "summary-000005-*"])
+def test_after_a_prune_neither_the_floor_nor_the_last_summary_is_needed(tmp_path, lost):
+    history, kept = History(tmp_path), backup(5.1)
+    prune(history.archive, [kept])
+    history.ledger.floor_ms = history.archive.floor_ms(history.ledger)
+    history.ledger.forget_before(history.ledger.floor_ms)
+    history.round(ms(5.95))
+    next(tmp_path.glob(f"archives/shop@{lost}")).unlink()
+    [source] = recoverable_at(Directory(tmp_path), [*BACKUPS, kept])
+    assert source.spans == [(kept.period_ms[1], ms(5.95))]
+
+
+@pytest.mark.parametrize("series", ["[12]", "[23]"])
+def test_pruning_spares_the_series_that_it_cannot_read(tmp_path, series):
+    archive = History(tmp_path).archive
+    for path in [*tmp_path.glob(f"changes/2/shop/00000{series}-a/*"), *tmp_path.glob("archives/*")]:
+        path.write_bytes(b"")
+    assert prune(archive, BACKUPS).files == 0
+
+
+def test_times_that_were_given_up_do_not_return_with_a_lost_object(tmp_path):
+    history = History(tmp_path)
+    end_history_at(history.ledger, ms(2))
+    history.begin(2)
+    history.ledger.series[-1].number = 6
+    history.round(ms(2), b"x")
+    for path in (max(tmp_path.glob("archives/*")), min(tmp_path.glob("changes/2/shop/000005-a/*"))):
+        path.unlink()
+    ledger = checked_at(Directory(tmp_path), BACKUPS)[0].ledger
+    assert 0 < ledger.lost_until_ms <= ledger.last_ms == ms(2)
