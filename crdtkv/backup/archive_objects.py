@@ -211,7 +211,8 @@ def _count_as_lost(ledger: Ledger, series: Numbered, name: SegmentName) -> None:
     """Enter the unreadable end of an archive, or `latest` would pass over its changes in silence."""
     if not ledger.series or series.number > ledger.series[-1].number:
         times = dict.fromkeys(("began_ms", "first_ms", "last_ms"), min(ledger.until_ms, name.last_ms))
-        ledger.series.append(Series(**series._asdict(), format=2, replicated_ms=ledger.replicated_ms, **times))
+        number, run = series
+        ledger.series.append(Series(number=number, run=run, format=2, replicated_ms=ledger.replicated_ms, **times))
     elif (ledger.series[-1].number, ledger.run) != series or name.segments <= ledger.series[-1].segments:
         return
     ledger.series[-1].segments, ledger.series[-1].last_ms = name.segments, name.last_ms
