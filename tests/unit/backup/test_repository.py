@@ -37,6 +37,9 @@ class Memory:
         self.now_s = 0.0
         self.before: Callable[[], object] = lambda: None
 
+    def folders(self, folder: str) -> list[str]:
+        return []  # these tests have no archive
+
     def listing(self, folder: str) -> dict[str, Stored]:
         self.before()
         found = {key: one for key, one in self.objects.items() if key.startswith(f"{folder}/")}
