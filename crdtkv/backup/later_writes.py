@@ -32,10 +32,9 @@ from crdtkv.backup.undo_content import content_at, traceless_writes
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
 from crdtkv.client.client import Client
-from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.for_each import for_each
 from crdtkv.client.internal import executor_of
-from crdtkv.client.scanning import PAGE_ROWS
+from crdtkv.client.scanning import PAGE_ROWS, Position, page_at
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.cutoffs import FOREVER, covered_by, cutoff_of
 from crdtkv.crdt.entry import Entry
@@ -277,12 +276,9 @@ async def _stored_in(client: Client, wanted: Collection[bytes], timeout_s: float
     executor, keys, after = executor_of(client), sorted(map(storage_key_of, wanted)), b""
     partition = partition_in(keys[0], client.topology.partitions)
     prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in wanted})
-    pages: list[Page] = []
     while keys:
         after, limit = max(after, keys[0][:TOKEN_BYTES]), min(2 * len(keys), PAGE_ROWS)
-        scan = PartitionScan(partition, prefixes, limit, level_for(client), timeout_s, executor.observations, after, 0)
-        await executor.host.run(scan, pages.append)
-        page = pages.pop()
+        page = await page_at(executor, Position(partition, after, limit), prefixes, level_for(client), timeout_s)
         for row in page.rows:
             if row[0] in wanted:
                 yield row

@@ -12,9 +12,8 @@ from crdtkv.backup.restoring import RESTORE_S
 from crdtkv.backup.undo_index import temporary_index
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.client import Client
-from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.internal import executor_of
-from crdtkv.client.scanning import PAGE_ROWS
+from crdtkv.client.scanning import PAGE_ROWS, Position, page_at
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import SINGLE_VALUES
 from crdtkv.crdt.registry import TYPES
@@ -51,13 +50,10 @@ def _may_be_from_before(entry: Entry, horizon_ms: int) -> bool:
 async def _entries_in(client: Client, bucket: str, prefix: bytes) -> AsyncIterator[tuple[bytes, Entry]]:
     executor, level = executor_of(client), level_for(client)
     prefixes = tuple(identity_prefix(bucket, kind) + prefix for kind in TYPES if kind != "bcounter")
-    pages: list[Page] = []
     for partition in range(client.topology.partitions):
         after: bytes | None = b""
         while after is not None:
-            scan = PartitionScan(partition, prefixes, PAGE_ROWS, level, RESTORE_S, executor.observations, after, 0)
-            await executor.host.run(scan, pages.append)
-            page = pages.pop()
+            page = await page_at(executor, Position(partition, after, PAGE_ROWS), prefixes, level, RESTORE_S)
             for identity, encoded in page.rows:
                 yield identity, Entry.from_bytes(encoded)
             after = page.end

@@ -46,7 +46,7 @@ class Extent(NamedTuple):
     limit: int | None = None
 
 
-class _Position(NamedTuple):
+class Position(NamedTuple):
     """Where a scan continues: behind a storage key in a partition, with a page of so many rows."""
 
     partition: int
@@ -115,7 +115,7 @@ async def by_partition(
     _, after, limit = extent
     unread = iter(range(0 if after is None else partition_at(after, partitions), partitions))
     behind = b"" if after is None else storage_key_of(after)
-    reading: deque[asyncio.Task[tuple[_Rows, _Position | None]]] = deque()
+    reading: deque[asyncio.Task[tuple[_Rows, Position | None]]] = deque()
     count = partitions_read = 0
     try:
         while True:
@@ -123,7 +123,7 @@ async def by_partition(
             while len(reading) < ahead and (partition := next(unread, None)) is not None:
                 # Earlier partitions had too few live keys, so they may be full of tombstones.
                 page_rows = PAGE_ROWS if limit is None else min(PAGE_ROWS, limit << partitions_read)
-                work = _read_from(executor, _Position(partition, behind, page_rows), extent, level, timeout_s)
+                work = _read_from(executor, Position(partition, behind, page_rows), extent, level, timeout_s)
                 reading.append(asyncio.create_task(work))
                 behind = b""
             if not reading:
@@ -157,23 +157,32 @@ def _ahead(limit: int | None, count: int, partitions_read: int) -> int:
 
 
 async def _read_from(
-    executor: RequestExecutor, start: _Position, extent: Extent, level: ConsistencyLevel, timeout_s: float
-) -> tuple[_Rows, _Position | None]:
+    executor: RequestExecutor, start: Position, extent: Extent, level: ConsistencyLevel, timeout_s: float
+) -> tuple[_Rows, Position | None]:
     """Read a partition up to the limit, or else about `AHEAD_BYTES` of it; also return where to continue, if at all."""
     partition, after, page_rows = start
     if extent.limit is not None:
         return await executor.scan(partition, extent.prefixes, page_rows, level, timeout_s, after, extent.limit), None
-    rows, pages, size = _Rows(), list[Page](), 0
+    rows, size = _Rows(), 0
     while size < AHEAD_BYTES:
-        call = PartitionScan(partition, extent.prefixes, page_rows, level, timeout_s, executor.observations, after, 0)
-        await executor.host.run(call, pages.append)
-        page = pages.pop()
+        page = await page_at(executor, Position(partition, after, page_rows), extent.prefixes, level, timeout_s)
         rows += page.rows
         if page.end is None:
             return rows, None
         after = page.end
         size += sum([ROW_BYTES + len(identity) + len(encoded) for identity, encoded in page.rows])
-    return rows, _Position(partition, after, page_rows)
+    return rows, Position(partition, after, page_rows)
+
+
+async def page_at(
+    executor: RequestExecutor, start: Position, prefixes: tuple[bytes, ...], level: ConsistencyLevel, timeout_s: float
+) -> Page:
+    """Read one page of a partition, tombstones included."""
+    partition, after, page_rows = start
+    pages: list[Page] = []
+    call = PartitionScan(partition, prefixes, page_rows, level, timeout_s, executor.observations, after, 0)
+    await executor.host.run(call, pages.append)
+    return pages.pop()
 
 
 def key_in(identity: bytes) -> str | bytes:
