@@ -12,7 +12,6 @@ import logging
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing
-from itertools import islice
 from typing import Any, NamedTuple
 
 from crdtkv.client.codecs import CBOR, Codec
@@ -65,7 +64,7 @@ async def scan(
     executor.host.check_loop()
     few = await _read_if_few(executor, extent, level, timeout_s)
     if few is not None:
-        for identity, entry in islice(live(few, codec), extent.limit):
+        for identity, entry in [*live(few, codec)][: extent.limit]:
             yield key_in(identity), entry
         return
     async with aclosing(by_partition(executor, extent, level, timeout_s, codec)) as found:

@@ -32,6 +32,7 @@ def backup(hours, datacenters=("eu",), disk=""):
     return Manifest(name=f"at{int(hours)}", is_complete=True, missing_nodes=[], nodes=[node], **where)
 
 
+DAMAGES = [lambda _: b"", lambda data: data[:-3], lambda data: data[:14] + b"?" + data[15:]]
 BACKUPS = [backup(1.5, ("eu", "us")), backup(3.5), backup(7.5)]
 
 
@@ -129,7 +130,7 @@ def test_without_backups_only_a_running_archiver_keeps_changes(archive, tmp_path
 
 
 @pytest.mark.usefixtures("archive")
-@pytest.mark.parametrize("damage", [lambda _: b"", lambda data: data[:-3], lambda data: data[:14] + b"?" + data[15:]])
+@pytest.mark.parametrize("damage", DAMAGES)
 def test_damage_is_an_error_that_names_the_object(tmp_path, damage):
     path = segments_at(tmp_path)[3]
     path.write_bytes(damage(path.read_bytes()))
@@ -146,8 +147,10 @@ def test_a_missing_segment_is_an_error(tmp_path):
 
 
 @pytest.mark.parametrize("archive", [1], indirect=True)
-def test_a_damaged_ledger_of_format_1_is_an_error(archive, tmp_path):
-    (tmp_path / "archives/shop.json.gz").write_bytes(b"")
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_a_damaged_ledger_of_format_1_is_an_error(archive, tmp_path, damage):
+    path = tmp_path / "archives/shop.json.gz"
+    path.write_bytes(damage(path.read_bytes()))
     with pytest.raises(StorageError, match=r"shop\.json\.gz is damaged"):
         archive.ledger()
 
