@@ -21,6 +21,7 @@ Rows are linked in the order of their numbers, and each data center has its posi
 periodically depends on the number of rows.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from itertools import islice
@@ -44,6 +45,8 @@ _RESEND_PAUSES_S = (0.0, 0.0, 0.0, 5.0, 15.0, 30.0, 60.0, 120.0, 300.0)
 FEW_ROWS = 512
 #: How many rows one search for lost ones looks at.
 SEARCHED_ROWS = 16_384
+#: A lag may be overstated by this share of its peak. A week then takes a few hundred periods.
+_LAG_PRECISION = 1 / 16
 
 
 class OutboxRow:
@@ -85,16 +88,20 @@ class _Unconfirmed:
         self.oldest: OutboxRow | None = None
         #: Where the search for lost rows continues; None if it starts over.
         self.unsearched: OutboxRow | None = None
-        #: The number and time of one row, until it or a later one is confirmed. It may have been replaced since.
-        self.timed: tuple[int, float] | None = None
+        #: The rows after the last confirmed one, also replaced ones, in periods: the last number and the first time.
+        self.periods: deque[tuple[int, float]] = deque()
 
-    def add(self, row: OutboxRow) -> None:
-        """Count the newest row."""
+    def add(self, row: OutboxRow, replaces: bool) -> None:
+        """Count the newest row, which `replaces` one that this data center had not confirmed."""
+        periods, began_s = self.periods, row.recorded_at
+        if not self.count and not replaces:
+            periods.clear()
+        if periods and began_s - periods[-1][1] <= _LAG_PRECISION * (began_s - periods[0][1]):
+            began_s = periods.pop()[1]
+        periods.append((row.outbox_seq, began_s))
         self.count += 1
         if self.oldest is None:
             self.oldest = row
-        if self.timed is None:
-            self.timed = row.outbox_seq, row.recorded_at
 
     def remove(self, row: OutboxRow) -> None:
         """Stop counting a row that is still linked. `oldest` passes each row of the outbox at most once."""
@@ -250,10 +257,12 @@ class Outbox:
         if not holders:
             return
         earlier = self._newest.get(storage_key)
+        owed: tuple[str, ...] = ()
         if earlier is not None:
             row = self._rows[earlier]
             if row.sent_at is None and earlier in self._queued and len(row.waiting_for) == len(holders):
                 return  # never sent: the row will carry this write, too
+            owed = row.waiting_for
             self._replace(row)
         while len(self._rows) >= self._rows_max:
             self._give_up()
@@ -262,7 +271,7 @@ class Outbox:
                 self._give_up()
         outbox_seq = self._take_number()
         self._store.put(rows.outbox_row(outbox_seq), storage_key)
-        self._add(outbox_seq, storage_key, now, holders)
+        self._add(outbox_seq, storage_key, now, holders, owed)
 
     def next_batch(self, limit: int, now: float, resting: frozenset[bytes] = frozenset()) -> list[tuple[int, bytes]]:
         """Take up to `limit` rows to send as `(outbox_seq, storage key)`, the oldest first; they count as sent.
@@ -327,8 +336,8 @@ class Outbox:
         sent_at: float | None = None
         unconfirmed = self._unconfirmed.get(datacenter)
         for outbox_seq in outbox_seqs:
-            if unconfirmed is not None and unconfirmed.timed is not None and outbox_seq >= unconfirmed.timed[0]:
-                unconfirmed.timed = None
+            while unconfirmed is not None and unconfirmed.periods and outbox_seq >= unconfirmed.periods[0][0]:
+                unconfirmed.periods.popleft()
             row = self._rows.get(outbox_seq)
             if row is not None and row.sent_at is not None and datacenter in row.waiting_for:
                 sent_at = row.sent_at if row.is_sent_once else None
@@ -362,16 +371,15 @@ class Outbox:
         return len(self._queued) - queued
 
     def lag(self, datacenter: str, now: float) -> tuple[int, float]:
-        """Return the number of rows that a data center has not confirmed, and the age of the oldest in seconds."""
-        unconfirmed = self._unconfirmed[datacenter]
-        return unconfirmed.count, 0.0 if unconfirmed.oldest is None else now - unconfirmed.oldest.recorded_at
+        """Return the number of rows that a data center has not confirmed, and `behind_s`."""
+        return self._unconfirmed[datacenter].count, self.behind_s(datacenter, now)
 
     def behind_s(self, datacenter: str, now: float) -> float:
         """Return how long a data center has left a write unconfirmed, even if later writes keep replacing its row."""
         unconfirmed = self._unconfirmed.get(datacenter)
         if unconfirmed is None or unconfirmed.oldest is None:
             return 0.0
-        return now - min(unconfirmed.oldest.recorded_at, now if unconfirmed.timed is None else unconfirmed.timed[1])
+        return now - min(unconfirmed.oldest.recorded_at, unconfirmed.periods[0][1] if unconfirmed.periods else now)
 
     def _load(self, now: float) -> None:
         unarchived_from = self._store.get(rows.UNARCHIVED_FROM)
@@ -389,13 +397,15 @@ class Outbox:
             # The row may have been sent before the restart, and a late confirmation may refer to that.
             self._add(outbox_seq, storage_key, now, waiting_for).sent_at = now
 
-    def _add(self, outbox_seq: int, storage_key: bytes, now: float, waiting_for: tuple[str, ...]) -> OutboxRow:
+    def _add(
+        self, outbox_seq: int, storage_key: bytes, now: float, waiting_for: tuple[str, ...], owed: tuple[str, ...] = ()
+    ) -> OutboxRow:
         row = self._rows[outbox_seq] = OutboxRow(outbox_seq, storage_key, now, waiting_for)
         if self._last is not None:
             self._last.newer = row
         row.older, self._last = self._last, row
         for datacenter in row.waiting_for:
-            self._unconfirmed[datacenter].add(row)
+            self._unconfirmed[datacenter].add(row, datacenter in owed)
         self._bytes += ROW_BYTES + len(storage_key)
         self._newest[storage_key] = outbox_seq
         self._queued[outbox_seq] = None

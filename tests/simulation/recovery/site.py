@@ -90,8 +90,6 @@ class Site(SimWorld):
 
     def unsettled(self, since_s):
         """Return why the replicas may lack a write from before a Unix time, "" if none does."""
-        if any(stream.refuses for stream in self.nats.streams.values()):
-            return "a stream is refusing"  # the lag of a busy key counts from its last write
         for name, node in self.nodes.items():
             if node.core is None or node.core.status()["standing"] != "member":
                 return f"{name} is no member"

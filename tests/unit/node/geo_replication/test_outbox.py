@@ -468,3 +468,16 @@ def test_the_search_for_lost_rows_continues_where_it_stopped_also_if_those_rows_
         outbox.abandon(b"%d" % number)
     assert [outbox.republish_lost("us", 2.0) for _ in range(3)] == [8, SEARCHED_ROWS, 0]
     assert [outbox_seq for outbox_seq, _ in outbox.next_batch(count, 3.0)] == numbers[-8:] + numbers[:-10]
+
+
+def test_the_lag_of_a_busy_key_counts_from_its_oldest_unconfirmed_write(outbox):
+    sent = []
+    for now in range(1000):
+        outbox.record(b"hot", now)
+        sent += numbers_in(outbox.next_batch(1, now))
+    assert outbox.lag("us", 1000) == (1, 1000)
+    outbox.confirm("us", sent[:600])
+    assert 400 <= outbox.lag("us", 1000)[1] < 440
+    outbox.confirm("us", sent[600:])
+    outbox.record(b"hot", 1001)
+    assert (outbox.lag("us", 1002), outbox.lag("ap", 1002)) == ((1, 1), (1, 1002))
