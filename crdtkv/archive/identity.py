@@ -47,6 +47,10 @@ class Identity(BaseModel):
             return False
         return _agree(self.disks, other.disks) and self.is_in_place_of(other)
 
+    def shares_a_disk_with(self, other: "Identity") -> bool:
+        """Return whether one cluster is known to be the other, or to have been started from its snapshots."""
+        return any({*disks}.intersection(other.disks.get(name, ())) for name, disks in self.disks.items())
+
     def is_in_place_of(self, other: "Identity") -> bool:
         """Return whether two clusters may share an address, and so cannot both be running."""
         return _agree(self.addresses, other.addresses)

@@ -90,6 +90,8 @@ class Manifest(_Part):
     origin: Identity | None = None
     restored_buckets: list[Name] | None = None
     after_ms: int = 0
+    #: The `timeline_ms` of the cluster's earlier backups, which may be pruned; 0 if there were none.
+    since_ms: int = 0
     #: The `size` of an `outline`; never stored.
     outlined_size: int = Field(default=0, exclude=True)
 
@@ -103,6 +105,11 @@ class Manifest(_Part):
     def order(self) -> tuple[int, str]:
         """Sorts backups by age, even if the clocks of all nodes were wrong."""
         return max(self.period_ms[0], self.after_ms), self.name
+
+    @property
+    def timeline_ms(self) -> int:
+        """When the cluster was first backed up, as far as it was recorded."""
+        return self.since_ms or self.order[0]
 
     @property
     def omitted_buckets(self) -> list[str]:

@@ -53,7 +53,12 @@ class Timeline:
         return self.has_replaced(other) or (was_watched and other.last_ms < self.first_ms)
 
     def outlasts(self, other: "Timeline", at_ms: float = math.inf) -> bool:
-        """Return whether this cluster had run for so long without a sign of another one that that one is gone."""
+        """Return whether this cluster had run for so long without a sign of another one that that one is gone.
+
+        Rehearsals from snapshots, on the same spare machines, look like one cluster that has run in between.
+        """
+        if other.first_ms < self.first_ms and not self.archived_ms and self.identity.shares_a_disk_with(other.identity):
+            return False
         return min(at_ms, self.last_ms) - max(self.first_ms, other.last_ms) >= GONE_AFTER_MS
 
     def takes_over(self, other: "Timeline") -> bool:
@@ -94,7 +99,7 @@ def timelines_of(manifests: Iterable[Manifest], ledgers: Sequence[Ledger] = ()) 
         # An archive of release 0.5.0 has no identity, but no cluster can change all its disks without a gap in it.
         spans = [span for ledger in ledgers if (base := one.as_base(ledger)) for span in spans_of(ledger, base, 0)]
         last_ms = max([one.order[0], one.period_ms[1], *(span.last_ms for span in spans)])
-        entered(one.cluster, one.identity, one.order[0], last_ms).backups.insert(0, one)
+        entered(one.cluster, one.identity, one.timeline_ms, last_ms).backups.insert(0, one)
     return sorted((line for line in found if line.backups), key=lambda line: line.first_ms)
 
 

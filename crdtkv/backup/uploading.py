@@ -85,8 +85,7 @@ class Upload:
         """
         if not may_rename:
             await asyncio.to_thread(self._repository.require_unused, self._name)
-        earlier = await asyncio.to_thread(self._repository.finished, lambda _: None)
-        self._after_ms = earlier[-1].order[0] + 1 if earlier else 0
+        self._earlier = await asyncio.to_thread(self._repository.finished, lambda _: None)
         try:
             await self._on_each_node(lambda source: source.stage(self._run, self._staging))
             self._draft = draft = self._manifest(may_be_incomplete)
@@ -151,6 +150,8 @@ class Upload:
                 f": run the command again later{', or pass --allow-incomplete' if working else ''}"
             )
         restored = sorted({name for topology in topologies for name in topology.restores.ended})
+        origin = Identity.of(topologies)
+        own = [one for one in self._earlier if origin.shares_a_disk_with(one.identity) and origin.matches(one.identity)]
         return Manifest(
             format=2 if all(topology.features.backup_format_2 for topology in topologies) else 1,
             name=self._name,
@@ -165,9 +166,10 @@ class Upload:
                 for name, bucket in sorted(buckets.items())
             },
             dropped_buckets=[definition.name for definition in catalog if definition.is_dropped],
-            origin=Identity.of(topologies),
+            origin=origin,
             restored_buckets=restored if all(topology.features.restores for topology in topologies) else None,
-            after_ms=self._after_ms,
+            after_ms=self._earlier[-1].order[0] + 1 if self._earlier else 0,
+            since_ms=min([one.timeline_ms for one in own], default=0),
         )
 
     def _includes(self, bucket: BucketConfig, definition: Definition | None) -> bool:

@@ -75,7 +75,19 @@ def test_without_an_archive_only_its_own_cluster_knows_a_rehearsal_from_a_rebuil
         latest(repository, REBUILDING)
     assert (latest(repository, Purpose(REAL)), latest(repository, Purpose(only_checks=True))) == ("at2", "at3")
     assert Pruning(repository, Retention(newest=2), 1e9).expired == []
-    assert latest(stored(of(spare, 51, ["orders"])), REBUILDING) == "at51"
+
+
+def test_a_restored_cluster_that_goes_on_alone_for_two_days_is_in_service(stored):
+    assert latest(stored(of(REAL, 2), of(SPARE, 3, ["orders"]), of(SPARE, 51, ["orders"])), REBUILDING) == "at51"
+
+
+@pytest.mark.parametrize("real_hours", [2, 4])
+def test_repeated_rehearsals_from_snapshots_do_not_displace_the_real_cluster(stored, real_hours):
+    real = of(REAL, real_hours).model_copy(update={"since_ms": ms(1)})
+    repository = stored(real, of(CLONE, 3), of(CLONE, 100))
+    with pytest.raises(ConfigError, match="one may be a rehearsal"):
+        latest(repository, REBUILDING)
+    assert real.name not in Pruning(repository, Retention(newest=1), 1e9).expired
 
 
 def test_a_rehearsal_between_weekly_backups_does_not_pass_for_a_rebuild(stored):
