@@ -97,7 +97,8 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
             cutoff = good.cutoff
         elif is_damaged:
             kept.append(f"expiry: was {_time(good.cutoff)}, became {_time(end.cutoff)}, now {_time(now.cutoff)}")
-    wanted = _mixed(now, good if bad.parts else Content(good.parts), undone, cutoff)
+    # In a key that has begun anew without an expiry, the old parts keep theirs as a time to live.
+    wanted = _mixed(now, good if bad.parts or cutoff else Content(good.parts), undone, cutoff)
 
     doubts = [
         *_doubts("--at", start, after_start, wanted, content_at(history.after_start, now_s)),

@@ -285,6 +285,22 @@ async def test_the_collected_delete_of_a_key_that_the_damage_had_expired_is_not_
         assert operator.listed == ["register/k"]
 
 
+async def test_members_that_return_to_a_key_that_has_begun_anew_follow_its_renewals(crdtkv_cluster, sides):
+    kv, _, operator = sides
+    session = kv.set("session")
+    await session.add("old")
+    await session.expire(100)
+    good = await operator.save()
+    await session.delete()
+    bad = await operator.save()
+    await session.add("new")
+    await session.expire(200)
+    await operator.revert(good, bad)
+    await session.expire(5000)
+    crdtkv_cluster.advance(300)
+    assert await session.members() == {"old", "new"}
+
+
 async def test_a_repeat_keeps_later_writes_that_look_like_the_damage(kv, operator):
     await kv.put("k", 1)
     await kv.set("k").add(1, 2)
