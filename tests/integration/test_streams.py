@@ -23,6 +23,8 @@ from .conftest import FIRST_EPOCH
 from .waiting import eventually, nothing_lags, put_all
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+# The tests expect only their own messages, but nodes publish their upkeep of the keys that other tests leave behind.
+NEEDS_OWN_CLUSTER = True
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
