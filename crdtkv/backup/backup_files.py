@@ -299,7 +299,7 @@ class Backup(NamedTuple):
         Raises:
             ConfigError: a bucket is not in the backup, copies are missing, or no key has the prefix.
         """
-        known = self.placements
+        known = self.placements.keys() & self.buckets.keys()  # a node may not have carried out a drop yet
         for bucket in buckets:
             if bucket not in known and next(self.read([bucket]), None) is None:
                 others = ", ".join(sorted(known)) or "others"

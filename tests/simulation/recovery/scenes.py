@@ -169,13 +169,15 @@ class Story:
     def dropped_bucket(self):
         source, window = self._source(is_recent=True, is_for_later=True)
         self._hold()
+        before = self.oracle.backups[-1]
         self.machine.wait(self.applications.clients["eu"].drop_bucket("orders"))
         lost_s = self.now_s
         self.machine.sleep(5)
         self._resume()
         if (done := self.oracle.run("restore", "--bucket", "orders", *source)).code:
             name, window = next(one for one in reversed(self.oracle.backups) if one.window[1] < lost_s)
-            done = self.oracle.must("restore", "--bucket", "orders", "--name", name)
+            if (done := self.oracle.run("restore", "--bucket", "orders", "--name", name)).code:  # made during the drop
+                done, window = self.oracle.must("restore", "--bucket", "orders", "--name", before.name), before.window
         self.oracle.recovered("restore of a dropped bucket", done, lost_s, lambda _: window, ["orders"])
         self.oracle.must("create")
 
@@ -290,6 +292,8 @@ class Story:
         for node in nodes:
             site.start(node)
         self._accept_losses()
+        if not goes_forward and 0 < max(windows.values())[1] - min(windows.values())[1] < 60:
+            self.machine.sleep(2 * site.config.geo.compare_interval_s)  # no witness may tell them apart
         done = self._roll_forward(backup) if goes_forward else None
 
         def window_of(key):
