@@ -99,6 +99,8 @@ class Features:
         self.rollbacks = version >= 6
         #: Nodes tell a standby whether an archiver runs, so archives need not be rewritten (`backup.archive_layout`).
         self.archive_format_2 = version >= 6
+        #: Streams also carry the deltas of collections below 16 KiB.
+        self.small_deltas = version >= 6
         #: A range may ask for the keys whose expired values still take space.
         self.expired_ranges = version >= 6
         #: Nodes report when writes do not reach them (`wire.staleness`).

@@ -1,6 +1,7 @@
 """Point-in-time recovery: the messages of the replication streams, kept beside the backups.
 
 Entries are states, so a backup merged with the entries that nodes have read up to a time is the data at that time.
+A delta stands for such an entry if its basis is there.
 
 - `ledger`: what an archive has, and what it lacks.
 - `accounting`: keeps the ledger, by comparing the messages with the nodes' reports.

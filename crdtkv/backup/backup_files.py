@@ -137,10 +137,18 @@ class NodeBackup:
         A bucket is left out if the node had not finished deleting its entries from before `generations`.
         The iterators raise `StorageError` if not everything could be read.
         """
-        emptied = emptied_in(self._store)
-        dropped = {name.encode() for name, generation in generations.items() if emptied.get(name, [0])[0] < generation}
+        dropped = self._dropped(generations)
         sources = [self._stored(rows.data_row(start)), paged(self._hinted(rows.data_row(start)))]
         return [_without(dropped, pages) for pages in sources] if dropped else sources
+
+    def get(self, storage_key: bytes, generations: Mapping[str, int]) -> bytes | None:
+        """Return the stored entry of a key, if `read` has it."""
+        is_dropped = bucket_in(storage_key) in self._dropped(generations)
+        return None if is_dropped else self._entries.get(rows.data_row(storage_key))
+
+    def _dropped(self, generations: Mapping[str, int]) -> set[bytes]:
+        emptied = emptied_in(self._store)
+        return {name.encode() for name, generation in generations.items() if emptied.get(name, [0])[0] < generation}
 
     def _stored(self, start: bytes) -> Iterator[list[Row]]:
         stop = rows.DATA_RANGE[1]

@@ -49,6 +49,20 @@ def with_version(lives: list[Life], version: Life) -> list[Life]:
     return [*others, version]
 
 
+def with_delta(lives: list[Life], basis: CausalContext, delta: bytes) -> list[Life] | None:
+    """Return the lives of a key with a delta; None if the versions of its life have not seen its basis."""
+    own = [life for life in lives if _share_a_node(life.entry.context, basis)]
+    if not own or not reduce(CausalContext.merge, [life.entry.context for life in own]).descends(basis):
+        return None
+    others = [life for life in lives if not any(life is one for one in own)]
+    return with_version(others, Life(_merged(own).merge(Entry.from_bytes(delta)), min(one.horizon_ms for one in own)))
+
+
+def is_of_any(lives: list[Life], context: CausalContext) -> bool:
+    """Return whether a context belongs to one of some lives."""
+    return any(_share_a_node(life.entry.context, context) for life in lives)
+
+
 def joined(versions: list[Life]) -> Entry:
     """Merge the versions of a key, except for the lives with a cutoff that had ended when the next one began."""
     if len(versions) == 1 or not any(one.entry.cutoffs for one in versions):

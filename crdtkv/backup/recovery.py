@@ -49,11 +49,11 @@ class Recoverable(NamedTuple):
         skip: Skip | None = None,
         progress: Callable[[int, int], None] = lambda *_: None,
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the identities and entries in all later changes of some buckets (all), as `Archive.changes` does."""
+        """Yield the identities of all later changes of some buckets (all), with their entries or deltas."""
         states = self.buckets_at(self.ledger.last_ms).items()
         wanted = {name.encode(): one.generation for name, one in states if name in selected or not selected}
         for _, payload in self.archive.changes(self.ledger, at_ms + 1, self.ledger.last_ms, progress, skip):
-            yield from entries_in(payload, wanted)
+            yield from ((one.identity, one.entry) for one in entries_in(payload, wanted))
 
     def obstacle_after(self, at_ms: int) -> str:
         """Return why a span ends at a time."""

@@ -1,33 +1,33 @@
 """`Replayed`: a backup with the changes up to a time, which reads like a backup of that time.
 
-The changes are first merged by key in a temporary store, so memory does not grow with them. That store is then read
-like the copy of one more node. A row keeps the lives of its key apart (`key_lives`), because a later change or the
-backup may yet show that two are one.
+The changes are first merged by key (`merged_changes`), and then read like the copy of one more node.
 """
 
 import contextlib
 from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import cache
 
 from crdtkv.archive.ledger import BucketState
-from crdtkv.archive.messages import entries_in
+from crdtkv.archive.messages import Archived, entries_in
 from crdtkv.backup.backup_files import Backup
 from crdtkv.backup.bucket_plan import SavedBucket
-from crdtkv.backup.key_lives import Life, with_version
+from crdtkv.backup.key_lives import Life
+from crdtkv.backup.merged_changes import LIVES, MergedChanges, lives_in
 from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.repository import Skip
 from crdtkv.backup.scratch_rows import ScratchRows, scratch_rows
+from crdtkv.backup.times import shown_time
+from crdtkv.causality.context import CausalContext
+from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.config.model import BucketConfig
-from crdtkv.crdt.entry import Entry
-from crdtkv.encoding import cbor
+from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.errors import ConfigError
+from crdtkv.ids import parse_identity, type_in
 from crdtkv.ring.shards import EVERYWHERE, Placement
-from crdtkv.ring.token import storage_key_of
-from crdtkv.safety_windows import SETTLE_MAX_S
+from crdtkv.ring.token import bucket_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Row
-
-#: Begins a row of the changes, and no entry. Pairs of an entry and its horizon follow.
-_LIVES = b"\0"
+from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 
 class Replayed(Backup):
@@ -89,7 +89,7 @@ class Replayed(Backup):
 
     def lives_in(self, value: bytes, horizon_ms: int) -> list[Life]:
         """See `Backup.lives_in`."""
-        return _lives_in(value) if value.startswith(_LIVES) else super().lives_in(value, horizon_ms)
+        return lives_in(value) if value.startswith(LIVES) else super().lives_in(value, horizon_ms)
 
 
 @contextlib.contextmanager
@@ -101,28 +101,55 @@ def replayed(
     prefix: bytes,
     progress: Callable[[int, int], None],
     skip: Skip | None,
+    tell: Callable[[str], None] = lambda _: None,
 ) -> Iterator[Replayed]:
-    """Yield the data at a time, for a prefix in some buckets (all). `progress` and `skip` are for `Archive.changes`."""
+    """Yield the data at a time, for a prefix in some buckets (all). `progress` and `skip` are for `Archive.changes`.
+
+    `tell` gets a line for each key that lacks some deltas, because their basis is missing.
+
+    Raises:
+        ConfigError: there is no `skip`, and such a delta is too old for its basis to have been on its way.
+    """
     with scratch_rows() as store:
         data = Replayed(*backup)
         data.at_ms, data.changes, data.states = at_ms, store, source.buckets_at(at_ms)
         generations = data.generations
         wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
-        for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
-            horizon_ms = sent_ms - int(1000 * SETTLE_MAX_S)  # no grace period is shorter
-            for identity, encoded in entries_in(payload, wanted):
-                if not prefix or identity.split(b"\0", 2)[2].startswith(prefix):
-                    row = rows.data_row(storage_key_of(identity))
-                    store.put(row, _with_change(store.get(row), encoded, horizon_ms))
+        with scratch_rows() as waiting:
+            changes = MergedChanges(store, waiting, _versions_in(data))
+            for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
+                for one in entries_in(payload, wanted):
+                    if one.identity.split(b"\0", 2)[2].startswith(prefix) and not _leaves_no_trace(one, at_ms):
+                        changes.add(one, sent_ms)
+            for identity, sent_ms in changes.finish(source.base.ended_ms):
+                problem = (
+                    f"{parse_identity(identity)!r}: its changes from {shown_time(sent_ms)} on build on one that the "
+                    "archive lacks"
+                )
+                if skip is None and sent_ms < at_ms - RESOLUTION_MS:
+                    raise ConfigError(
+                        f"the archive has a gap in {problem}. Pass an earlier time or a later backup; "
+                        "--allow-incomplete recovers the rest, and lists such keys"
+                    )
+                tell(f"stale: {problem}")
         yield data
 
 
-def _with_change(before: bytes | None, encoded: bytes, horizon_ms: int) -> bytes:
-    if before is None:
-        return _LIVES + cbor.encode([[encoded, horizon_ms]])
-    lives = with_version(_lives_in(before), Life(Entry.from_bytes(encoded), horizon_ms))
-    return _LIVES + cbor.encode([[life.entry.to_bytes(), life.horizon_ms] for life in lives])
+def _versions_in(data: Backup) -> Callable[[bytes], list[Life]]:
+    """Return a function that looks up a storage key in the copies of the nodes."""
+    generations, horizon_ms = data.generations, cache(data.horizon_ms)
+
+    def versions_of(storage_key: bytes) -> list[Life]:
+        found = {encoded for node in data.nodes if (encoded := node.get(storage_key, generations))}
+        return [Life(Entry.from_bytes(one), horizon_ms(bucket_in(storage_key).decode())) for one in sorted(found)]
+
+    return versions_of
 
 
-def _lives_in(value: bytes) -> list[Life]:
-    return [Life(Entry.from_bytes(encoded), at_ms) for encoded, at_ms in cbor.decode_own(value.removeprefix(_LIVES))]
+def _leaves_no_trace(change: Archived, at_ms: int) -> bool:
+    """Return whether a register has expired, and has replaced nothing. A renewal would repeat its value."""
+    if not may_expire(change.entry) or type_in(change.identity) != "register":
+        return False
+    entry = Entry.from_bytes(change.entry)
+    is_first = not entry.cutoffs and entry.context == CausalContext(cloud=entry.state.dots())
+    return is_first and entry.at(from_wall_ms(at_ms - RESOLUTION_MS)).is_tombstone

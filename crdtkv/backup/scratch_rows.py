@@ -32,6 +32,10 @@ class ScratchRows:
             "INSERT INTO scratch VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET value = excluded.value", (key, value)
         )
 
+    def delete(self, key: bytes) -> None:
+        """Delete a row; `pages` may go on if it has passed it."""
+        self._database.execute("DELETE FROM scratch WHERE key = ?", (key,))
+
     def pages(self, start: bytes) -> Iterator[list[Row]]:
         """Yield the rows from a key on, as `paged` does."""
         return paged(self._database.execute("SELECT key, value FROM scratch WHERE key >= ? ORDER BY key", (start,)))

@@ -12,7 +12,7 @@ It may have missed a whole process, so a node in doubt (`enrollment.reboot`) cla
 
 The actions of a `BackupRequest` are `follow`, named `ARCHIVE/TIME` with the latest time that can be recovered, and
 `unfollow`, named `ARCHIVE`. From cluster version 6, an archiver that writes appends `/RUN`, and reports list the runs
-that were heard lately, for a standby.
+that were heard lately, for a standby. Only such an archiver gets deltas: release 0.5.0 would recover without them.
 """
 
 import json
@@ -44,6 +44,8 @@ DOUBT_MAX_S: Final = 60.0
 JUMP_MS: Final = 1000
 #: Archives at different destinations share a name, so none can be ended until all archivers were silent for so long.
 FOLLOWED_S: Final = 5.0
+#: An archiver of release 0.5.0 counts as running for so long after a request.
+OLD_ARCHIVER_S: Final = 60.0
 _NAME: Final = re.compile(r"([\w.-]{1,140})(?:/([0-9]{1,15})(?:/([0-9a-f]{1,32}))?)?", re.ASCII)
 
 
@@ -100,6 +102,9 @@ class ArchiveFeed:
         }
         self._runs: dict[str, int] = stored.get("runs", {})
         self._run = ""
+        #: The archives whose archivers name their runs, and until when one that does not may still be running.
+        self._with_deltas: set[str] = set(stored.get("with_deltas", ()))
+        self._without_deltas_until_s = 0.0
         self._doubt_ends_s: float | None = kernel.step.now.monotonic_s + DOUBT_MAX_S
         #: Whether the chain has all writes of this process.
         self._is_whole = False
@@ -117,6 +122,11 @@ class ArchiveFeed:
         """By archive: the age of the latest time that it can recover."""
         return {name: max(0, self._step.now.wall_ms - at_ms) / 1000 for name, at_ms in self._archives.items()}
 
+    @property
+    def takes_deltas(self) -> bool:
+        """Whether every archive can use a delta in place of its entry."""
+        return self._with_deltas.issuperset(self._archives)
+
     def answer(self, action: str, name: str) -> bytes:
         """Carry out one of `ACTIONS`; the answer must wait until the step is durable.
 
@@ -133,6 +143,7 @@ class ArchiveFeed:
             if now_s < self._followed_until_s.get(archive, 0.0):
                 raise InvalidRequest(f"an archiver still follows {archive}, perhaps to another destination")
             self._followed_until_s.pop(archive, None)
+            self._with_deltas.discard(archive)
             was_known = self._archives.pop(archive, None) is not None
             self._outbox.set_archived(bool(self._archives))
             self._save()
@@ -141,12 +152,10 @@ class ArchiveFeed:
             raise InvalidRequest(f"a cluster has at most {ARCHIVES_MAX} archives: see `crdtkv backup follow --stop`")
         now_ms, self._followed_until_s[archive] = self._step.now.wall_ms, now_s + FOLLOWED_S
         self._archives[archive] = min(now_ms, int(named[2] or 0) or self._archives.get(archive, now_ms))
-        heard = [one for one in self._heard_until_s.items() if one[1] > now_s]
-        self._heard_until_s = dict(heard[-ARCHIVES_MAX:])
-        if named[3]:
-            self._heard_until_s[named[3]] = now_s + FOLLOWED_S
+        self._note_archiver(archive, named[3], is_writing=bool(int(named[2] or 0)))
         if not was_fed:
             self._outbox.set_archived(True)
+            self._replica.entries.recent.clear()  # the backup has them, so no delta need repeat them
             self._begin_chain()
             self._is_whole = not self._outbox.has_recorded
         if self._cluster.features.rollbacks:
@@ -181,6 +190,18 @@ class ArchiveFeed:
         if self._archives and not batch.messages:
             self._outbox.archived(batch.outbox_seqs)
         self._save()
+
+    def _note_archiver(self, archive: str, run: str | None, is_writing: bool) -> None:
+        now_s = self._step.now.monotonic_s
+        heard = [one for one in self._heard_until_s.items() if one[1] > now_s]
+        self._heard_until_s = dict(heard[-ARCHIVES_MAX:])
+        if run:
+            self._heard_until_s[run] = now_s + FOLLOWED_S
+            if now_s >= self._without_deltas_until_s:
+                self._with_deltas.add(archive)
+        elif is_writing:
+            self._with_deltas.discard(archive)
+            self._without_deltas_until_s = now_s + OLD_ARCHIVER_S
 
     @property
     def _is_listed(self) -> bool:
@@ -247,4 +268,6 @@ class ArchiveFeed:
         chain = {"chain": self._chain, "incarnation": self._incarnation, "subjects": self._numbers()}
         if self._runs:
             chain["runs"] = self._runs
+        if self._with_deltas:
+            chain["with_deltas"] = sorted(self._with_deltas)
         self._store.put(rows.ARCHIVE_FEED, json.dumps({"archives": self._archives, **chain}).encode())

@@ -3,6 +3,10 @@
 The choice is a guess, and cannot lose data: a replica there merges a delta only if it has seen the basis. If no
 majority has, the receiver asks for the whole entry. Each delta repeats the changes of the message before it, because
 different nodes apply the two, and the later one may overtake.
+
+An archive cannot ask. So its delta must reach back to before this node's unpublished writes; the rest of the basis is
+in the backup, or is published by whoever wrote it. A delta also repeats the kept changes of other nodes, which may die
+before they publish them.
 """
 
 from typing import Final
@@ -22,12 +26,20 @@ class StreamDeltas:
         #: By storage key: the contexts of its last two messages; None if a receiver has asked for the whole entry.
         self._sent: dict[bytes, tuple[CausalContext, CausalContext] | None] = {}
 
-    def take(self, storage_key: bytes, entry: Entry) -> Change | None:
-        """Return the change to send now, None for the whole entry. A row that is sent again travels whole."""
+    def take(self, storage_key: bytes, entry: Entry, basis_max: CausalContext | None) -> Change | None:
+        """Return the change to send now, whose basis lies within `basis_max`; None for the whole entry.
+
+        A row that is sent again travels whole.
+        """
         sent, context = self._sent.get(storage_key, (EMPTY, EMPTY)), entry.context
-        if sent is not None and sent[1] != context:
+        if basis_max is not None and sent is not None and sent[1] != context:
             change = self._recent.since(storage_key, sent[0])
-            if change is not None and change.makes_up(context) and change.delta.size < entry.size:
+            if (
+                change is not None
+                and basis_max.descends(change.basis)
+                and change.makes_up(context)
+                and change.delta.size < entry.size
+            ):
                 self._remember(storage_key, (sent[1], context))
                 return change
         self._remember(storage_key, (context, context))

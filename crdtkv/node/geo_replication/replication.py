@@ -31,7 +31,7 @@ from crdtkv.node.replica.disk_gate import Preread
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.generations import outdated_in, stamps_for
 from crdtkv.node.replica.outbox import Outbox
-from crdtkv.node.replica.recent_deltas import Change
+from crdtkv.node.replica.recent_deltas import BYTES_MAX, Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import bucket_in, identity_in
@@ -255,8 +255,11 @@ class GeoReplication(Scheduled):
         now_s = self._step.now.monotonic_s
         holders = self._cluster.holders(self._cluster.shards.shard_of(batch[0][1]))
         for outbox_seq, storage_key in batch:
-            entry = self._replica.entries.encoded(storage_key)
-            if entry is not None and content and size + len(entry) > BATCH_BYTES:
+            if size > BATCH_BYTES - BYTES_MAX and self._replica.entries.recent.has(storage_key):
+                break  # a change that has been taken must fit
+            change = self._change_of(outbox_seq, storage_key)
+            entry = self._replica.entries.encoded(storage_key) if change is None else change.delta.to_bytes()
+            if change is None and entry is not None and content and size + len(entry) > BATCH_BYTES:
                 break
             taken += 1
             if entry is None:
@@ -266,11 +269,10 @@ class GeoReplication(Scheduled):
             elif len(entry) > self._entry_bytes_max:
                 self._set_aside(outbox_seq, storage_key, len(entry))
             else:
-                change = self._change_of(storage_key) if self.pacing.is_large(len(entry)) else None
                 if change is None:
                     content.append([outbox_seq, identity_in(storage_key), entry])
                 else:
-                    entry, basis = change.delta.to_bytes(), cbor.encode(change.basis.to_wire())
+                    basis = cbor.encode(change.basis.to_wire())
                     content.append([outbox_seq, identity_in(storage_key), entry, basis])
                     size += len(basis)
                     self._step.stats.count("geo_published_deltas")
@@ -281,13 +283,17 @@ class GeoReplication(Scheduled):
             self._publish(content, batch[0], self._receivers(batch[:taken], holders))
         return batch[taken:]
 
-    def _change_of(self, storage_key: bytes) -> Change | None:
-        """Return what to send in place of a large entry. An archive needs it whole, because it cannot ask for that."""
-        entries = self._replica.entries
-        if self._outbox.is_archived or not self._cluster.features.stream_deltas or not entries.recent.has(storage_key):
+    def _change_of(self, outbox_seq: int, storage_key: bytes) -> Change | None:
+        """Return what to send in place of a large entry."""
+        entries, features, basis = self._replica.entries, self._cluster.features, self._outbox.take_basis(outbox_seq)
+        entry = entries.get(storage_key) if features.stream_deltas and entries.recent.has(storage_key) else None
+        if entry is None or entry.size > self._entry_bytes_max:
             return None
-        entry = entries.get(storage_key)
-        return None if entry is None else self._deltas.take(storage_key, entry)
+        if not features.small_deltas and not self.pacing.is_large(entry.size):
+            return None
+        if not self._outbox.is_archived:
+            return self._deltas.take(storage_key, entry, entry.context)
+        return self._deltas.take(storage_key, entry, basis if self._feed.takes_deltas else None)
 
     def _publish(self, content: list[Any], first: tuple[int, bytes], receivers: Sequence[str]) -> None:
         message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)

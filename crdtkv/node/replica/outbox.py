@@ -26,6 +26,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from itertools import islice
 
+from crdtkv.causality.context import CausalContext
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
@@ -52,10 +53,12 @@ _LAG_PRECISION = 1 / 16
 class OutboxRow:
     """One row in memory. `sent_at` is when it was last sent, None if it was certainly never sent.
 
-    Unless it `is_sent_once`, a confirmation may be of an earlier message.
+    Unless it `is_sent_once`, a confirmation may be of an earlier message. Until it is sent, `basis` may be the context
+    that a large entry had before the row's first write.
     """
 
     __slots__ = (
+        "basis",
         "is_sent_once",
         "losses",
         "newer",
@@ -73,6 +76,7 @@ class OutboxRow:
         self.recorded_at = recorded_at
         self.sent_at: float | None = None
         self.is_sent_once = False
+        self.basis: CausalContext | None = None
         self.losses = 0
         self.waiting_for = waiting_for
         self.older: OutboxRow | None = None
@@ -248,8 +252,8 @@ class Outbox:
             return True
         return bool(self._marks) and any(self._marks.kind(holder) for holder in self._holders(storage_key))
 
-    def record(self, storage_key: bytes, now: float) -> None:
-        """Record, in the store's current batch, that a key was written here."""
+    def record(self, storage_key: bytes, now: float, basis: CausalContext | None = None) -> None:
+        """Record, in the store's current batch, that a key was written here. Without a `basis`, all may be new."""
         holders = self._holders(storage_key) if self._peers else ()
         self.has_recorded = True
         if self.is_archived:
@@ -261,6 +265,8 @@ class Outbox:
         if earlier is not None:
             row = self._rows[earlier]
             if row.sent_at is None and earlier in self._queued and len(row.waiting_for) == len(holders):
+                if basis is None:
+                    row.basis = None
                 return  # never sent: the row will carry this write, too
             owed = row.waiting_for
             self._replace(row)
@@ -271,7 +277,13 @@ class Outbox:
                 self._give_up()
         outbox_seq = self._take_number()
         self._store.put(rows.outbox_row(outbox_seq), storage_key)
-        self._add(outbox_seq, storage_key, now, holders, owed)
+        self._add(outbox_seq, storage_key, now, holders, owed).basis = basis if self.is_archived else None
+
+    def take_basis(self, outbox_seq: int) -> CausalContext | None:
+        """Return the basis of a row that is being sent; a row that is sent again has none."""
+        row = self._rows[outbox_seq]
+        basis, row.basis = row.basis, None
+        return basis
 
     def next_batch(self, limit: int, now: float, resting: frozenset[bytes] = frozenset()) -> list[tuple[int, bytes]]:
         """Take up to `limit` rows to send as `(outbox_seq, storage key)`, the oldest first; they count as sent.

@@ -19,7 +19,8 @@ from typing import NamedTuple
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry
 
-KEYS_MAX = 256
+#: The keys of four big collections.
+KEYS_MAX = 1024
 CHANGES_MAX = 64
 #: A larger change, and all before it, are not kept: the entry is sent whole.
 CHANGE_BYTES_MAX = 16 * 1024

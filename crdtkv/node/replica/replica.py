@@ -210,7 +210,7 @@ class Replica:
             entries.put(key, result, write.delta)
         if ttl_ms:
             entries.expiring.written(key.storage_key, result, write.event.dot, ttl_ms)
-        self.send_elsewhere(key)
+        self.send_elsewhere(key, None if base is None or write.part is None else base.context)
 
     def commit_decided(self, key: PlacedKey, base: Entry | None, decided: Entry) -> bool:
         """Store an entry that was decided on `base`, unless that is stale by now; return whether it was stored.
@@ -480,9 +480,9 @@ class Replica:
             return stored.size != len(encoded) or stored.to_bytes() != encoded
         return not stored.context.descends(context)
 
-    def send_elsewhere(self, key: PlacedKey) -> None:
-        """Put a key into the outbox, in the same commit as its write."""
-        self._outbox.record(key.storage_key, self._step.now.monotonic_s)
+    def send_elsewhere(self, key: PlacedKey, basis: CausalContext | None = None) -> None:
+        """Put a key into the outbox, in the same commit as its write; one that is a delta has a `basis`."""
+        self._outbox.record(key.storage_key, self._step.now.monotonic_s, basis)
 
     def note_written(self, key: PlacedKey) -> None:
         """Protect a client's write from `tombstone_gc.discarding`, in the store's current batch."""

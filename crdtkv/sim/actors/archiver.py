@@ -10,7 +10,9 @@ from crdtkv.archive.accounting import Arrived, Change, Report, Round
 from crdtkv.archive.ledger import Ledger
 from crdtkv.archive.messages import entries_in
 from crdtkv.archive.spans import Base, base_of, is_current, replay_from_ms, spans_of
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.generations import Key
@@ -26,6 +28,8 @@ ANSWER_S = 0.15
 PAUSES_S = (0.1, 0.5, 0.5, 0.5, 2.0, 2.0, 8.0)
 #: The time of a backup and a later one, the generations of the buckets that can be recovered then, and their entries.
 Recovered = tuple[int, int, dict[str, int], dict[Key, bytes]]
+#: A key, its entry or delta, and the basis of a delta.
+_Version = tuple[Key, bytes, bytes | None]
 
 
 class Archiver:
@@ -84,7 +88,9 @@ class Archiver:
     def _ask(self) -> None:
         self._rounds, self._reports = self._rounds + 1, {}
         for node in self._world.nodes.values():
-            node.put(Received(node.number_of(self.name), 0, [BackupRequest(self._rounds, "follow", self.ledger.name)]))
+            takes_run = node.core is not None and node.core.parts.kernel.cluster.features.archive_format_2
+            name = f"{self.ledger.name}/0/{self.ledger.run}" if takes_run else self.ledger.name
+            node.put(Received(node.number_of(self.name), 0, [BackupRequest(self._rounds, "follow", name)]))
         self._world.scheduler.after(ANSWER_S, self._read)
 
     def _read(self) -> None:
@@ -127,13 +133,27 @@ class Archiver:
         generations = {name: one.generation for name, one in states.items() if one.options and one.is_held}
         wanted = {name.encode(): generation for name, generation in generations.items()}
         changed = [
-            (Key(rows.data_row(storage_key_of(identity)), wanted[identity.partition(b"\0")[0]]), entry)
+            (Key(rows.data_row(storage_key_of(identity)), wanted[identity.partition(b"\0")[0]]), entry, basis)
             for change in self._changes
             if from_ms <= change.at_ms <= at_ms
-            for identity, entry in entries_in(change.payload, wanted)
+            for identity, entry, basis in entries_in(change.payload, wanted)
         ]
-        merged: dict[Key, Entry] = {}
-        for key, encoded in dict.fromkeys([*changed, *self._backups[base]]):
-            entry = Entry.from_bytes(encoded)
-            merged[key] = merged[key].merge(entry) if key in merged else entry
+        merged = _merged([*dict.fromkeys([*((key, entry, None) for key, entry in self._backups[base]), *changed])])
         return base.began_ms, at_ms, generations, {key: entry.to_bytes() for key, entry in merged.items()}
+
+
+def _merged(versions: list[_Version]) -> dict[Key, Entry]:
+    """Merge entries, and the deltas whose basis is among them."""
+    merged: dict[Key, Entry] = {}
+    while True:
+        left: list[_Version] = []
+        for key, encoded, basis in versions:
+            seen = merged[key].context if key in merged else EMPTY
+            if basis is None or seen.descends(CausalContext.from_wire(cbor.decode(basis))):
+                entry = Entry.from_bytes(encoded)
+                merged[key] = merged[key].merge(entry) if key in merged else entry
+            else:
+                left.append((key, encoded, basis))
+        if len(left) == len(versions):
+            return merged
+        versions = left

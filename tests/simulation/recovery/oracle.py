@@ -69,6 +69,8 @@ class Oracle:
         words += self.scope if verb in ("create", "follow") else ()
         done = self.machine.run("backup", verb, PLACE, *words, *config, clock_error_s=self.clock_error_s, **options)
         self.counts[f"{verb}: exit {done.code}"] += 1
+        if "the archive has a gap in " in done.output["stderr"]:
+            violated("archive", f"a delta lacks its basis at a time that is offered: {done.output['stderr']}")
         return done
 
     def must(self, *words, **options):

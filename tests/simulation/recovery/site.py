@@ -260,4 +260,6 @@ def _configuration(place, plan):
         return {"nats": {"url": f"nats://127.0.0.1:{next(ports)}"}, "nodes": nodes}
 
     datacenters = {name: datacenter(name) for name in plan.datacenters}
-    return {"cluster": "shop", "partitions": plan.shape.partitions, "buckets": BUCKETS, "datacenters": datacenters}
+    limits = {"whole_entry_bytes": (0, 128, 1024)[plan.seed % 3]}  # the first two make small collections send deltas
+    sections = {"buckets": BUCKETS, "limits": limits, "datacenters": datacenters}
+    return {"cluster": "shop", "partitions": plan.shape.partitions, **sections}

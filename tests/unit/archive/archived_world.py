@@ -54,7 +54,7 @@ class ArchivedWorld(BucketWorld):
             return None
         wanted = {BUCKET.encode(): self.ledger.buckets_at(self.base.from_ms, at_ms)[BUCKET].generation}
         found = [row for one in self.changes if one.at_ms <= at_ms for row in entries_in(one.payload, wanted)]
-        return sorted({parse_identity(identity).key.decode() for identity, _ in found})
+        return sorted({parse_identity(identity).key.decode() for identity, *_ in found})
 
     def keys_now(self):
         at_ms = self.moment()

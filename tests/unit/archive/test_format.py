@@ -20,4 +20,6 @@ def test_format_1_with_a_write_in_each_data_center_and_then_a_loss(after_ms, key
     base = base_of(ledger, "backup", (BACKUP_MS, BACKUP_MS), ("eu", "us"))
     assert spans_of(ledger, base, archive.floor_ms(ledger)) == [(BACKUP_MS, BACKUP_MS + 2000)]
     messages = [one.payload for one in archive.changes(ledger, BACKUP_MS, BACKUP_MS + after_ms, lambda *_: None)]
-    assert [parse_identity(identity).key for one in messages for identity, _ in entries_in(one, {b"orders": 0})] == keys
+    assert [
+        parse_identity(identity).key for one in messages for identity, *_ in entries_in(one, {b"orders": 0})
+    ] == keys

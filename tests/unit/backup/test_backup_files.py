@@ -21,6 +21,6 @@ def test_a_bucket_whose_drop_only_some_copies_know_cannot_be_selected():
     def copy(*catalog, **placements):
         return SimpleNamespace(catalog=catalog, placements=placements, about={}, read=lambda *_: [])
 
-    backup = Backup([copy(Definition("orders", generation=1, options=None)), copy(orders=Placement((), 0))])
+    backup = Backup([copy(Definition("orders", generation=1)), copy(orders=Placement((), 0))])
     with pytest.raises(ConfigError, match="from before the drop"):
         backup.select(["orders"], b"", True)

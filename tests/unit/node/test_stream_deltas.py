@@ -115,11 +115,13 @@ def test_one_replica_that_is_behind_is_repaired_within_its_data_center(is_writte
 def test_an_earlier_cluster_version_gets_whole_entries(monkeypatch):
     monkeypatch.setattr(Recorded, "version", 4)
     world = Recorded()
-    assert [*entries_in(world.write_unheard("add", -1), {b"default": 0})] == [(KEY, world.entries(EU).pop().to_bytes())]
+    assert [*entries_in(world.write_unheard("add", -1), {b"default": 0})] == [
+        (KEY, world.entries(EU).pop().to_bytes(), None)
+    ]
 
 
 def test_no_reader_of_the_stream_takes_a_delta_for_the_entry():
     payload = Recorded().write_unheard("remove", 1)
     [shown] = json.loads(CliRunner().invoke(app, ["decode"], input=payload).stdout)["entries"]
     assert (shown["delta"], shown["tombstone"]) == (True, False)
-    assert not [*entries_in(payload, {b"default": 0})]
+    assert next(entries_in(payload, {b"default": 0})).basis
