@@ -12,7 +12,7 @@ from typing import Any, Final
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.requester import Withdrawals
 from crdtkv.node.requests.costs import WRITE_UNITS, numbers_of, units_of
-from crdtkv.wire.client_messages import GetRequest
+from crdtkv.wire.client_messages import GetRequest, MutateRequest
 
 #: The units of one turn. A client with more than these has a *backlog*, until its queue is empty.
 TURN_UNITS: Final = 32 * WRITE_UNITS
@@ -78,6 +78,8 @@ class PeerQueues:
         self.units += units
         self.size += size
         if queue.units > TURN_UNITS and not queue.has_backlog and isinstance(queue.peer, int):  # a node speaks for many
+            if len(queue.waiting) == 1 and isinstance(request, MutateRequest):
+                return  # one write cannot begin in portions, however large it is
             if now_s > queue.backlog_at + GAP_S:
                 queue.heavy_since = now_s
             queue.has_backlog = True

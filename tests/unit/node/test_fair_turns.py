@@ -138,6 +138,15 @@ def test_a_step_begins_few_writes_of_many_members(cluster):
     assert waiting(cluster) == 2
 
 
+def test_one_large_write_at_a_time_is_not_paced(cluster):
+    members, name = [b"%d" % number for number in range(250)], identity_of("default", "set", "s")
+    for number in range(10):
+        cluster.now_s += UNPACED_S / 4
+        add = MutateRequest(number, name, "add", members, None, 0, "ONE", 5000)
+        cluster.handle("eu-1", read(LIGHT), Received(HEAVY, 0, [add]))
+    assert not cluster.cores["eu-1"].stats.counters.get("paced_rounds")
+
+
 def test_a_burst_is_not_paced(cluster):
     step(cluster, read(LIGHT), puts(HEAVY, 100))
     assert waiting(cluster) == 0
