@@ -167,3 +167,19 @@ def test_expire_nx_replaces_the_default_ttl_once(form):
         stage.together(redis._connection._database().keys.bucket.set("longer").add("m", ttl=500))
         for key, is_set in {"text": 0, "earlier": 1, "longer": 0}.items():
             assert stage.together(redis(f"EXPIRE {key} 5 NX", form=form)) == [[is_set]], key
+
+
+@pytest.mark.parametrize("victim", ["eu-1", "eu-2", "eu-3", "us-1"])
+def test_claims_from_another_datacenter_outlast_the_death_of_any_node(victim):
+    async def claim(number):
+        await asyncio.sleep(number / 100)
+        return await connect()(f"HSETNX {number // 2} f {number}")
+
+    with stage_with(DECIDED, 2, 3) as stage:
+        stage.machine.sleep(2)
+        connect, site = stage.gateway("us"), stage.site
+        stage.machine.scheduler.after(0.35, lambda: site.retire(site.nodes[victim]))
+        replies = stage.together(*map(claim, range(60)))
+        for key in range(30):
+            assert sorted(replies[2 * key : 2 * key + 2]) == [[0], [1]]
+            assert stage.together(connect()(f"HGET {key} f")) == [[str(2 * key + replies[2 * key + 1][0])]]

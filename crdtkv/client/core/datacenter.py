@@ -79,6 +79,8 @@ class DatacenterView:
         generations = {name.encode(): int(one["generation"]) for name, one in described.items()}
         self._generations = generations if generations and self.features.generations else None
         self._forwarded = {name.encode(): ring for name, ring in (details.forwarded or {}).items()}
+        #: By bucket that another data center decides: the label and the replication factor of its ring.
+        self.deciders = {name.encode(): ring for name, ring in (details.deciders or {}).items()}
         #: The buckets in other data centers whose ring labels the node did not know yet.
         self.unlabeled = frozenset(
             name.encode()

@@ -2,6 +2,7 @@
 
 from typing import ClassVar
 
+from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.writing import Write
 from crdtkv.crdt.guards import terms_in
 from crdtkv.errors import CrdtkvError, GuardFailed
@@ -14,12 +15,20 @@ class GuardedWrite(Write):
 
     prefers_first_replica: ClassVar[bool] = True
 
-    def _tentative_under(self, level: str) -> int | None:
-        """Return None if another data center decides: the client does not know its ring."""
-        terms, view = terms_in(self._mutation.context), self.view
-        if terms is not None and view is not None and terms.decider not in ("", view.name):
-            return None
-        return super()._tentative_under(level)
+    def _ring_in(self, view: DatacenterView, level: str) -> int | None:
+        if not self._is_decided_outside(view):
+            return super()._ring_in(view, level)
+        ring = view.deciders.get(self.identity.partition(b"\0")[0])
+        return ring[0] if ring is not None and self.level.allows_tentative(ring[1]) else None
+
+    def _lacks_label(self, view: DatacenterView) -> bool:
+        if not self._is_decided_outside(view):
+            return super()._lacks_label(view)
+        return self.identity.partition(b"\0")[0] not in view.deciders
+
+    def _is_decided_outside(self, view: DatacenterView) -> bool:
+        terms = terms_in(self._mutation.context)
+        return terms is not None and terms.decider not in ("", view.name)
 
     def verdict(self, error: CrdtkvError) -> CrdtkvError:
         """Let a failed guard stand: a node checks it only once no earlier attempt can take effect."""

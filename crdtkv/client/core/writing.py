@@ -169,7 +169,7 @@ class Write(OperationCall):
         )
         is_limited = ring_version is not None and self.timeout_s >= LIMITED_FROM_S
         link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, self._patience_s(left_s), is_limited)
-        if ring_version is None and self.view is not None and self.identity.partition(b"\0")[0] in self.view.unlabeled:
+        if ring_version is None and self.view is not None and self._lacks_label(self.view):
             self._request_labels()
 
     def _patience_s(self, left_s: float) -> float:
@@ -209,10 +209,16 @@ class Write(OperationCall):
         view = self.view
         if view is None or not self._may_be_tentative:
             return None
-        ring_version = view.tentative_under(self.identity, self.level, level)
+        ring_version = self._ring_in(view, level)
         if self._timeout is not None and (view is not self._tried_in or ring_version != self._ring_version):
             return None  # the replicas that could fence the earlier attempts are not those of this ring
         return ring_version
+
+    def _ring_in(self, view: DatacenterView, level: str) -> int | None:
+        return view.tentative_under(self.identity, self.level, level)
+
+    def _lacks_label(self, view: DatacenterView) -> bool:
+        return self.identity.partition(b"\0")[0] in view.unlabeled
 
     def answered(self, reply: Any) -> None:
         """End with the acknowledgment."""

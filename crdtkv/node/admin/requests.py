@@ -10,7 +10,7 @@ from crdtkv.node.admin import bucket_status
 from crdtkv.node.assembly import Parts
 from crdtkv.node.geo_replication import archive_feed
 from crdtkv.node.geo_rpc.bus_link import AllNodes
-from crdtkv.node.geo_rpc.ring_labels import forwarded_rings
+from crdtkv.node.geo_rpc.ring_labels import deciding_rings, forwarded_rings
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.events import (
     Peer,
@@ -210,6 +210,7 @@ class OperatorRequests:
         buckets = bucket_status.bucket_descriptions(self._parts)
         forwarded = forwarded_rings(cluster, self._parts.bus.unreached)
         details = Details(addresses, buckets, cluster.ring_version, cluster.ring.topology.cluster_version, forwarded)
+        details = details._replace(deciders=deciding_rings(cluster))
         if cluster.features.lives:
             life = cluster.ring.topology.life
             details = details._replace(datacenter_id=life.id, cluster_id=life.cluster if life.state == MEMBER else "")

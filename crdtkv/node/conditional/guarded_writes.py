@@ -24,7 +24,7 @@ from crdtkv.node.requests.router import RequestRouter, deadline_of
 from crdtkv.node.write.turns import Turns
 from crdtkv.quorum.level import majority
 from crdtkv.wire.client_messages import ErrorReply, MutateRequest
-from crdtkv.wire.compat.attempts import Attempt
+from crdtkv.wire.compat.attempts import FIRST_LABEL, Attempt
 from crdtkv.wire.messages import Message
 
 
@@ -60,8 +60,9 @@ class GuardedWrites:
             raise Overloaded("the conditional_datacenter of the bucket has changed: retry")
         if decider is None:
             return self._to_first_replica(requester, request, key)
-        if Attempt(request.operation_id).number:
-            raise StaleReplica("a write for the deciding data center cannot be tentative: retry")
+        attempt = Attempt(request.operation_id)
+        if attempt.number and attempt.ring_version < FIRST_LABEL:
+            raise StaleReplica("a tentative write must name the ring of the deciding data center: retry")
         self._router.check_load()
         self._router.hold_entry(requester, key)
         self._fetching.check_storable(key, self._local, request.operation, request.arguments)

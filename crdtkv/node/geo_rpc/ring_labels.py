@@ -22,11 +22,25 @@ def forwarded_rings(cluster: ClusterView, unreached: Collection[str]) -> dict[st
             continue
         holders = [name for name in layout.placement.datacenters if name in cluster.peer_topologies]
         if holders:
-            topology = cluster.peer_topologies[min(holders, key=lambda name: name in unreached)]
-            nodes = len([node for node in topology.nodes if node.weight])
-            factor = min(layout.placement.replication_factor or topology.replication_factor, nodes)
-            rings[bucket] = [ring_label(topology.datacenter, topology.ring_version), factor]
+            rings[bucket] = _ring_of(cluster, bucket, min(holders, key=lambda name: name in unreached))
     return rings
+
+
+def deciding_rings(cluster: ClusterView) -> dict[str, list[int]]:
+    """Return the same for each bucket that another data center decides, which gets its guarded writes."""
+    rings: dict[str, list[int]] = {}
+    for name, bucket in cluster.buckets.items():
+        decider = bucket.conditional_datacenter or ""
+        if cluster.features.guard_terms and decider in cluster.peer_topologies and name in cluster.layouts:
+            rings[name] = _ring_of(cluster, name, decider)
+    return rings
+
+
+def _ring_of(cluster: ClusterView, bucket: str, datacenter: str) -> list[int]:
+    topology = cluster.peer_topologies[datacenter]
+    nodes = len([node for node in topology.nodes if node.weight])
+    factor = min(cluster.layouts[bucket].placement.replication_factor or topology.replication_factor, nodes)
+    return [ring_label(datacenter, topology.ring_version), factor]
 
 
 def holders_with(cluster: ClusterView, label: int, holders: Collection[str]) -> list[str]:

@@ -26,6 +26,8 @@ class Details(NamedTuple):
     #: The identities of the data center and of its cluster (`ring.lives`); "" if unknown, or not settled yet.
     datacenter_id: str = ""
     cluster_id: str = ""
+    #: As `forwarded`, for the other data center that decides a bucket; from cluster version 6.
+    deciders: dict[str, list[int]] | None = None
 
     def to_wire(self) -> list[object]:
         """Return the field."""
@@ -34,6 +36,8 @@ class Details(NamedTuple):
             items.append(["buckets", json.dumps(self.buckets).encode()])
         if self.forwarded:
             items.append(["forwarded", json.dumps(self.forwarded).encode()])
+        if self.deciders:
+            items.append(["deciders", json.dumps(self.deciders).encode()])
         if self.datacenter_id:
             items.append(["life", self.datacenter_id, self.cluster_id])
         return [*items, ["ring_version", self.ring_version], ["cluster_version", self.cluster_version]]
@@ -42,7 +46,7 @@ class Details(NamedTuple):
 def details_in(reply: TopologyReply) -> Details:
     """Return the details that a node has sent, without malformed ones."""
     addresses: dict[str, list[tuple[str, int]]] = {}
-    buckets, forwarded, versions = None, None, {}
+    buckets, forwarded, deciders, versions = None, None, None, {}
     life = "", ""
     for item in reply.elsewhere or ():
         match item:
@@ -50,6 +54,8 @@ def details_in(reply: TopologyReply) -> Details:
                 buckets = dict(json.loads(document))
             case ["forwarded", bytes() as document]:
                 forwarded = dict(json.loads(document))
+            case ["deciders", bytes() as document]:
+                deciders = dict(json.loads(document))
             case ["life", str() as datacenter_id, str() as cluster_id]:
                 life = datacenter_id, cluster_id
             case [str() as name, int() as version]:
@@ -57,7 +63,7 @@ def details_in(reply: TopologyReply) -> Details:
             case [str() as name, list() as listed]:
                 addresses[name] = [(one[0], one[1]) for one in listed if _is_address(one)]
     ring_version, cluster_version = versions.get("ring_version", 0), versions.get("cluster_version", 0)
-    return Details(addresses, buckets, ring_version, cluster_version, forwarded, life[0], life[1])
+    return Details(addresses, buckets, ring_version, cluster_version, forwarded, life[0], life[1], deciders)
 
 
 def _is_address(item: object) -> bool:
