@@ -55,10 +55,16 @@ class SeaweedFs:
     async def start(self) -> None:
         """Start the server, and wait until its bucket can be written and read."""
         await self.process.start()
-        client = boto3.session.Session(ACCESS_KEY, SECRET_KEY, region_name="us-east-1").client(
+        client = self.client()
+        await eventually(lambda: asyncio.to_thread(self._problem, client), lambda problem: not problem)
+
+    def client(self) -> Any:
+        return boto3.session.Session(ACCESS_KEY, SECRET_KEY, region_name="us-east-1").client(
             "s3", endpoint_url=self.endpoint, config=Config(retries={"total_max_attempts": 1}, proxies={})
         )
-        await eventually(lambda: asyncio.to_thread(self._problem, client), lambda problem: not problem)
+
+    def keep_versions(self) -> None:
+        self.client().put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
 
     async def stop(self) -> None:
         """Kill the server, and remove the sockets for which it has no option."""

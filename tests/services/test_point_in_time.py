@@ -131,7 +131,8 @@ async def wipe_nats_behind_the_archiver(cluster, archiver, eu, us):
 
 
 @pytest.mark.night
-async def test_applications_keep_what_they_were_acknowledged(tmp_path):
+async def test_applications_keep_what_they_were_acknowledged(server, tmp_path):  # noqa: F811
+    await asyncio.to_thread(server.keep_versions)
     config = two_datacenters(1)
     async with contextlib.AsyncExitStack() as stack:
         old = await stack.enter_async_context(LocalCluster(config, tmp_path / "old"))

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from crdtkv.backup.backup_files import NodeBackup
 from crdtkv.backup.destination import Directory
 from crdtkv.errors import BusError, InvalidRequest, StorageError
 
@@ -109,5 +110,27 @@ def test_a_standby_displaces_an_archiver_that_hangs(monkeypatch):
         story.archiver = standby
         story._work()
         assert story.oracle.can_recover(story.now_s - 5)
+
+    played(scene)
+
+
+def test_a_delta_without_its_basis_is_refused_or_listed(monkeypatch):
+    def scene(story):
+        members, run = story.applications.clients["eu"].bucket("orders").set("large"), story.machine.run
+        story.machine.wait(members.add(*range(100)))
+        story.machine.sleep(4)
+        story.oracle.must("create")
+        for number in range(5):
+            story.machine.wait(members.remove(number))
+            story.machine.sleep(2)
+        export = "backup", "export", "backups/", "--at", "latest", "--bucket=orders", "--prefix=large", "--to=out"
+        assert run(*export).code == 0
+        with monkeypatch.context() as patch:
+            patch.setattr(NodeBackup, "get", lambda *_: None)
+            refused, listed = run(*export), run(*export, "--allow-incomplete")
+        assert (refused.code, listed.code) == (2, 0)
+        assert "has a gap in orders/set/large" in refused.output["stderr"]
+        assert "stale: orders/set/large" in listed.output["stderr"]
+        story.oracle.check = story.look_back = lambda *_: None  # the model does not know this key
 
     played(scene)

@@ -125,13 +125,16 @@ def wait_for_archive(repository: Repository, backups: list[Manifest], at_ms: int
         found = {one.archive.name: one.ledger for one in recoverable_at(destination, backups)}
         return {name: one for name, one in found.items() if one.until_ms < at_ms < _expected_ms(one)}
 
+    def withdraw(key: str) -> None:
+        with contextlib.suppress(StorageError):  # pruning also deletes it
+            destination.delete(key)
+
     with contextlib.ExitStack() as requests:
         behind = awaited()
         try:
             for key in [Layout(name).time(WANTED, at_ms) for name, one in behind.items() if one.format > 1]:
                 destination.put(key, io.BytesIO())
-                requests.enter_context(contextlib.suppress(StorageError))  # pruning also deletes it
-                requests.callback(destination.delete, key)
+                requests.callback(withdraw, key)
         except StorageError:
             complain("waiting up to a minute for the archiver, because the destination cannot be written")
             until_s += IDLE_MS / 1000

@@ -125,3 +125,50 @@ def test_no_reader_of_the_stream_takes_a_delta_for_the_entry():
     [shown] = json.loads(CliRunner().invoke(app, ["decode"], input=payload).stdout)["entries"]
     assert (shown["delta"], shown["tombstone"]) == (True, False)
     assert next(entries_in(payload, {b"default": 0})).basis
+
+
+class Archiving(Recorded):
+    version = 6
+
+    def follow(self, name):
+        self.cores["eu-1"].parts.archive_feed.answer("follow", name)
+
+    def sends_delta(self):
+        return next(entries_in(self.write_unheard("add", -1), {b"default": 0})).basis is not None
+
+
+def test_a_small_collection_sends_deltas_too():
+    world = Archiving()
+    world.write("remove", *range(100, 600))
+    for number in range(4):
+        world.settle(0.2)
+        world.write("add", -number)
+    assert world.is_converged()
+    assert 1024 < world.entries().pop().size < 16_000
+    assert len(world.published[-1]) < 400
+
+
+@pytest.mark.parametrize(
+    ("archivers", "is_delta"),
+    [(["a/1/f", "a/0"], True), (["a/1"], False), (["a/1/f", "b/0"], False), (["a/1/f", "a/1", "a/1/f"], False)],
+    ids=["with a standby", "of 0.5.0", "another archive", "the same name"],
+)
+def test_deltas_are_archived_only_if_no_archiver_is_of_release_0_5(archivers, is_delta):
+    world = Archiving()
+    for name in archivers:
+        world.follow(name)
+    assert world.sends_delta() == is_delta
+
+
+def test_an_archive_gets_the_entry_if_the_kept_changes_lack_an_unpublished_write():
+    world = Archiving()
+    world.follow("a/1/f")
+    parts = world.cores["eu-1"].parts
+    parts.geo.bus_changed(False)
+    world.write("remove", 1)
+    parts.replica.entries.recent.clear()
+    world.write("remove", 2)
+    parts.geo.bus_changed(True)
+    world.settle(2)
+    assert next(entries_in(world.published[0], {b"default": 0})).basis is None
+    assert world.sends_delta()
