@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from crdtkv.archive.accounting import SKEW_MS
+from crdtkv.archive.forks import forks_in
 from crdtkv.archive.ledger import BucketState, Ledger
 from crdtkv.archive.messages import entries_in
 from crdtkv.archive.spans import Base, Span, is_current, obstacle_at, replay_from_ms, spans_of
@@ -13,6 +14,7 @@ from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.repository import Skip
 from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError
+from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 #: How many of the newest segments `checked_at` looks for; the archiver checks the older ones.
 CHECKED_SEGMENTS = 10_000
@@ -28,10 +30,17 @@ class Recoverable(NamedTuple):
 
     @property
     def from_ms(self) -> int:
-        """Where a replay begins. A backup may lack the backlog of a data center that it does not cover."""
-        exact_ms, early_ms = replay_from_ms(self.ledger, self.base), self.base.began_ms - SKEW_MS
+        """Where a replay begins. A backup may lack the backlog of a data center that it does not cover.
+
+        If the archive cannot tell, it begins early, but never in a history that the cluster had left by then.
+        """
+        exact_ms, began_ms = replay_from_ms(self.ledger, self.base), self.base.began_ms
         if self.spans:
             return exact_ms
+        left_ms = [fork.end_ms for fork in forks_in(self.ledger) if fork.end_ms <= began_ms]
+        if self.archive.name != self.ledger.name:  # a surviving stream has given it the last writes of a lost cluster
+            left_ms.append(began_ms - RESOLUTION_MS)
+        early_ms = max([began_ms - SKEW_MS, *left_ms])
         return min(exact_ms, early_ms) if is_current(self.ledger, self.base, 0) else early_ms
 
     def buckets_at(self, at_ms: int) -> dict[str, BucketState]:

@@ -175,7 +175,13 @@ def test_a_fill_from_a_survivor_does_not_make_up_for_a_backlog(stored):
 
 
 def test_a_replay_includes_the_backlog_that_a_backup_of_the_survivors_lacks():
-    assert Recoverable(None, archived(3), Base("us", ms(2), ms(5), ms(5)), []).from_ms <= ms(2)
+    assert Recoverable(Archive(None, "shop"), archived(3), Base("us", ms(2), ms(5), ms(5)), []).from_ms <= ms(2)
+
+
+@pytest.mark.parametrize(("name", "rollbacks"), [("shop", 4), ("shop~rebuilt", 0)])
+def test_a_replay_with_gaps_does_not_begin_in_the_history_before_a_loss(name, rollbacks):
+    ledger, base = rolled_back([Rollback(ms(2), ms(2) + 9000, "eu", FOUR)] * rollbacks), Base("b", *[ms(2.01)] * 3)
+    assert ms(2) < Recoverable(Archive(None, name), ledger, base, []).from_ms < base.began_ms
 
 
 @pytest.mark.parametrize("disks", ["abij", "a", "abcdefg"], ids=["two replaced", "shrunk", "grown"])
