@@ -82,13 +82,7 @@ class Selection:
             if other.first_ms <= until_ms and other.newest(until_ms).order > line.newest(until_ms).order:
                 self._note(f"ignoring backup {_described(other.newest(until_ms))}, which is of another cluster")
         if at_ms is None and self._purpose.rebuilds:
-            for before, buckets in emptied_in(line, timelines):
-                if lost := [name for name in buckets if name in self._buckets or not self._buckets]:
-                    raise ConfigError(
-                        f"the latest backup may lack keys of bucket {', '.join(lost)}, whose disks were lost, replaced "
-                        f"or rolled back. For the data from before that, pass --name {before.name}; if nothing was "
-                        f"lost or it has been restored, pass --name {line.newest().name}. --at can continue from either"
-                    )
+            self._check_not_emptied(line)
             for lost_one in filter(line.succeeds, timelines):
                 if not line.outlasts(lost_one):
                     self._note(
@@ -140,6 +134,22 @@ class Selection:
     def _timelines(self) -> list[Timeline]:
         backups = self._repository.finished(self._note)
         return timelines_of(backups, [*ledgers_at(self._repository.destination, self._note).values()])
+
+    def _check_not_emptied(self, line: Timeline) -> None:
+        """Refuse a latest backup that follows a loss, and name the backup before each one."""
+        losses = {
+            before.name: lost
+            for before, buckets in emptied_in(line, self._timelines)
+            if (lost := [name for name in buckets if name in self._buckets or not self._buckets])
+        }
+        if losses:
+            last, lost = losses.popitem()
+            earlier = "".join(f". An earlier loss followed backup {name}" for name in reversed(losses))
+            raise ConfigError(
+                f"the latest backup may lack keys of bucket {', '.join(lost)}, whose disks were lost, replaced "
+                f"or rolled back. For the data from before that, pass --name {last}; if nothing was lost "
+                f"or it has been restored, pass --name {line.newest().name}. --at can continue from either{earlier}"
+            )
 
     def _after(self, found: list[Recoverable], backups: list[Manifest]) -> Manifest | None:
         """Return the newest backup of the buckets, if it has all that the archives have."""

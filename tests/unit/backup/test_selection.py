@@ -165,6 +165,13 @@ def test_a_backup_after_a_rollback_that_only_the_archiver_saw_is_not_the_latest(
     assert Pruning(repository, Retention(), 1e9).expired == []
 
 
+def test_after_two_losses_the_refusal_names_the_later_one_first(stored):
+    losses = [Rollback(ms(hour), ms(hour + 1), "eu", FOUR) for hour in (2, 5) for _ in range(4)]
+    repository = stored(of(REAL, 1), of(REAL, 4), of(REAL, 7), ledger=rolled_back(losses))
+    with pytest.raises(ConfigError, match=r"before that, pass --name at4.*earlier loss followed backup at1"):
+        latest(repository, REBUILDING)
+
+
 def test_a_fill_from_a_survivor_does_not_make_up_for_a_backlog(stored):
     lost = Rollback(ms(2), ms(3), "eu", FOUR | {"us": 1})
     repository = stored(of(REAL, 1), of(REAL, 6, ["orders"]), ledger=rolled_back([lost] * 4))
