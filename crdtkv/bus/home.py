@@ -99,8 +99,10 @@ class HomeBus:
             self._background(self._connection.run(self._use, self._disconnected))
             if self._nats.monitor_url is None:
                 log.warning("without nats.monitor_url this node cannot check 'sync_interval: always'")
+        # The users of `crdtkv provision` may reach the server after their node has started.
+        may_get_a_user = self._config.security.certificates is not None and self._nats.credentials is None
         while self.topology.known is None:
-            if isinstance(self._connection.failure, BusError):
+            if isinstance(self._connection.failure, BusError) and not may_get_a_user:
                 raise self._connection.failure
             with contextlib.suppress(*FAULTS):
                 # A limit that only entries near 8 MiB exceed is a warning, not a reason to refuse the server.

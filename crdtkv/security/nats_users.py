@@ -51,8 +51,8 @@ def users_configuration(
     ]
     tls = _tls(datacenter, directory, keys) | {"verify_and_map": True}
     limits = {"max_connections": CONNECTIONS_PER_NODE * len(users), "max_subscriptions": 1000}
-    parts = {"tls": tls, "authorization": {"users": users}, **limits}
-    return "".join(f"{name}: {json.dumps(part, indent=2)}\n" for name, part in parts.items())
+    parts = {"authorization": {"users": users}, **limits}
+    return _tls_block(tls) + "".join(f"{name}: {json.dumps(part, indent=2)}\n" for name, part in parts.items())
 
 
 def routes_configuration(datacenter: str, directory: Path, keys: list[str]) -> str:
@@ -60,7 +60,13 @@ def routes_configuration(datacenter: str, directory: Path, keys: list[str]) -> s
 
     A route has no permissions, so it must not be open to every certificate of the authority.
     """
-    return f"tls: {json.dumps(_tls(datacenter, directory, keys), indent=2)}\n"
+    return _tls_block(_tls(datacenter, directory, keys))
+
+
+def _tls_block(settings: dict[str, Any]) -> str:
+    """Leave the names unquoted: only then does the reloader of the NATS chart watch the files."""
+    lines = "".join(f"  {name}: {json.dumps(value)}\n" for name, value in settings.items())
+    return f"tls: {{\n{lines}}}\n"
 
 
 def _tls(datacenter: str, directory: Path, keys: list[str] | None) -> dict[str, Any]:

@@ -1,5 +1,7 @@
 """What each user may do at a NATS server, as `crdtkv provision` configures it: each cell on a real server."""
 
+import asyncio
+import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -10,13 +12,16 @@ import pytest_asyncio
 
 from crdtkv.bus.connection import identified
 from crdtkv.config.loader import load
+from crdtkv.config.selection import only
 from crdtkv.local.certificates import USER, with_certificates
+from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.ports import on_free_ports
 from crdtkv.security.certificates import Certificates, node_certificates
 from crdtkv.security.nats_users import users_file
 
 from .conftest import DATACENTERS
+from .waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -127,3 +132,24 @@ async def test_without_a_certificate_of_the_cluster_nobody_gets_in(certificates:
     url = (certificates / "url").read_text()
     with pytest.raises((nats.errors.Error, OSError, TimeoutError)):
         await nats.connect(url, allow_reconnect=False, connect_timeout=1, max_reconnect_attempts=1)
+
+
+@pytest.mark.long
+async def test_a_new_node_waits_for_its_user_and_can_be_stopped_meanwhile(tmp_path):
+    whole = on_free_ports(only(load(DATACENTERS), "eu"))
+    eu = whole.datacenters["eu"]
+    first = whole.model_copy(update={"datacenters": {"eu": eu.model_copy(update={"nodes": eu.nodes[:1]})}})
+
+    async def logged(name, text):
+        await eventually(lambda: asyncio.sleep(0, cluster.nodes[name].last_words(9)), lambda log: text in log)
+
+    async with LocalCluster(with_certificates(first, tmp_path / "certs"), tmp_path / "data") as cluster:
+        cluster.add_nodes(with_certificates(whole, tmp_path / "certs"))
+        for name in ("eu-2", "eu-3"):
+            await cluster.start_node(name, ready=False)
+            await logged(name, "rejected the credentials")
+        cluster.nodes["eu-3"].send_signal(signal.SIGTERM)
+        assert await cluster.nodes["eu-3"].wait() == 0
+        await cluster.nats["eu"].stop()
+        await cluster.nats["eu"].start()
+        await logged("eu-2", "waiting for `crdtkv join eu-2`")

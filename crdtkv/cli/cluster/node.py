@@ -73,6 +73,7 @@ def node(
     SIGHUP reloads the certificates and the access list.
     """
     signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the server can reload
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # the first process of a container has no default action
     require("server")
     if log_format not in ("text", "json"):
         raise ConfigError(f"--log-format must be 'text' or 'json', not {log_format!r}")
@@ -165,12 +166,14 @@ async def _serve(
 
 
 async def _serve_until_told(server: "NodeServer", name: str) -> int:
+    from crdtkv.bus.connection import canceled
+
     stopping = stop_signal()
     starting = asyncio.ensure_future(server.start())
     try:
         await asyncio.wait([starting, stopping], return_when=asyncio.FIRST_COMPLETED)
         if not starting.done():
-            starting.cancel()
+            await canceled([starting])
             await asyncio.gather(starting, return_exceptions=True)
             return 0
         await starting

@@ -60,7 +60,7 @@ def test_a_bundle_has_what_its_machines_need_and_no_key_of_others(directory: Pat
 def test_the_nats_server_finds_its_files_where_they_are_mounted(directory: Path, config: ClusterConfig) -> None:
     bundled(directory, config, Path("/etc/certificates"))
     text = (directory.parent / "bundles" / "us" / "nats-users.conf").read_text()
-    assert '"/etc/certificates/nats.us.key"' in text
+    assert '\n  key_file: "/etc/certificates/nats.us.key"\n' in text, "the form that the chart's reloader looks for"
     assert str(directory.parent) not in text
 
 
