@@ -61,9 +61,15 @@ def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:
         return f"linked to {linked - 1} of {nodes - 1} other nodes, waiting up to {LINKING_S:g} s for the rest"
     if linked < needed:
         return f"linked to {linked - 1} other nodes, a quorum needs {needed - 1}"
-    if not was_ready and health.awaits_time:
+    return (None if was_ready else _why_starting(core)) or health.datacenter_standing.reason or None
+
+
+def _why_starting(core: NodeCore) -> str | None:
+    if unlinked := core.parts.membership.unlinked:  # a rollout must not stop the next node yet
+        return f"not linked to {', '.join(unlinked)}, which other nodes reach: a name may resolve to an old address"
+    if core.health.awaits_time:
         return f"no other node has confirmed the time, waiting up to {STARTING_S:g} s"
-    return health.datacenter_standing.reason or None
+    return None
 
 
 class _Unauthorized(HTTPException):

@@ -65,6 +65,7 @@ class Membership(Scheduled):
         self._incarnations: dict[str, int] = {}
         self._epoch = kernel.cluster.epoch
         self._linked: dict[str, None] = {}
+        self._ever_linked = {kernel.cluster.node}
         self._down: list[str] = []
         #: By node that is down: the monotonic time at which this node noted it.
         self.down_since: dict[str, float] = {}
@@ -86,6 +87,12 @@ class Membership(Scheduled):
     def suspected(self) -> list[str]:
         """The nodes whose heartbeats have stopped."""
         return self._gossip.suspected()
+
+    @property
+    def unlinked(self) -> list[str]:
+        """The nodes that this process has never been linked to, although their heartbeats arrive through others."""
+        others = set(self._gossip.table.nodes).difference(self._ever_linked, self.suspected)
+        return [node for node in sorted(others) if self._gossip.table[node].generation]
 
     @property
     def suspect_after_s(self) -> float:
@@ -117,6 +124,7 @@ class Membership(Scheduled):
     def peer_up(self, node: str) -> None:
         """Handle a new link."""
         self._linked[node] = None
+        self._ever_linked.add(node)
         self._gossip.linked(node, self._step.now.monotonic_s)
         self._judge()
         self._cluster.node_up(node)
@@ -210,7 +218,7 @@ class Membership(Scheduled):
                 self._cluster.node_down(node)
                 self._calls.replica_lost(node)
         for node in before:
-            if node not in down:
+            if node not in down and node in self._gossip.table:  # else it was removed
                 self._step.effects.notes.append(f"{node} is back")
                 self._step.report("node_up", node=node)
                 if node in self._linked:

@@ -98,3 +98,17 @@ def test_a_full_node_stays_ready_so_that_clients_can_reach_it_to_delete():
     cluster = Cluster(config(3))
     cluster.handle("eu-1", DiskSpace(False))
     assert why_not_ready(cluster.cores["eu-1"], was_ready=True) is None
+
+
+def test_a_starting_node_waits_for_links_to_all_live_nodes_and_for_no_dead_one():
+    cluster = Cluster(config(4, gossip={"interval_s": 0.5}))
+    cluster.stop("eu-3")
+    unaware = cluster.cores.pop("eu-1")  # it dials the old address
+    cluster.start("eu-3")
+    cluster.cores["eu-1"], core = unaware, cluster.cores["eu-3"]
+    core.started_s = float("-inf")
+    cluster.run(20)
+    assert (why_not_ready(core)[:19], why_not_ready(core, was_ready=True)) == ("not linked to eu-1,", None)
+    cluster.stop("eu-1")
+    cluster.run(20)
+    assert why_not_ready(core) is None

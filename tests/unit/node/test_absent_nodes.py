@@ -168,3 +168,25 @@ def test_a_takeover_puts_no_quorum_on_one_host(monkeypatch, hosts, is_taken_over
     ring.stop("eu-4")
     ring.run(45)
     assert bool(ring.phases) == is_taken_over
+
+
+def test_a_lost_node_that_is_removed_is_not_reported_as_back():
+    ring, notes = Ring(gossip={"interval_s": 0.5}), []
+    core = ring.cores["eu-1"]
+
+    class Noting:
+        def __getattr__(self, name):
+            return getattr(core, name)
+
+        def handle(self, *arguments):
+            effects = core.handle(*arguments)
+            notes.extend(effects.notes)
+            return effects
+
+    ring.cores["eu-1"] = Noting()
+    ring.stop("eu-4")
+    ring.run(20)
+    ring.change("lost", "eu-4")
+    ring.run(20)
+    assert "eu-4" not in weights(ring)
+    assert [note for note in notes if note.startswith("eu-4 is")] == ["eu-4 is down"]
