@@ -49,6 +49,8 @@ class NodeConfig(Section):
     """Failure domain, such as a rack. The replicas of a key are spread across zones."""
     weight: float = Field(default=1.0, gt=0, le=64)
     """Share of the data, relative to the other nodes. Change it with `crdtkv set-weight`."""
+    spare: bool = False
+    """Leave the node out of the first ring. The autoscaler or `crdtkv join` adds it when it is needed."""
 
 
 class NatsConfig(Section):
@@ -312,6 +314,8 @@ class ClusterConfig(Section):
                 if node.name in seen:
                     raise ValueError(f"datacenters.{dc_name}.nodes[{index}].name: must be unique, got {node.name!r}")
                 seen.add(node.name)
+            if all(node.spare for node in dc.nodes):
+                raise ValueError(f"datacenters.{dc_name}.nodes: must have a node that is not a spare")
             for other in dc.nats.url_from:
                 if other not in self.datacenters or other == dc_name:
                     raise ValueError(f"datacenters.{dc_name}.nats.url_from.{other}: must name another data center")
@@ -341,11 +345,12 @@ class ClusterConfig(Section):
 
     def description_of(self, datacenter: str, seen_from: str) -> PeerDatacenter:
         """Return a data center as the nodes of another one need to know it."""
-        nodes = tuple(PeerNode(node.name, node.host, node.port) for node in self.datacenters[datacenter].nodes)
+        listed = self.datacenters[datacenter].nodes
+        nodes = tuple(PeerNode(node.name, node.host, node.port) for node in listed if not node.spare)
         return PeerDatacenter(datacenter, self.nats_url(datacenter, seen_from), nodes)
 
-    def first_topology(self, datacenter: str) -> Topology:
-        """Return the topology document of a first start, with epoch 1."""
+    def first_topology(self, datacenter: str, agreed: Topology | None = None) -> Topology:
+        """Return the topology document of a first start, with epoch 1, and with the spares that an `agreed` one has."""
         dc = self.datacenters[datacenter]
         return Topology(
             cluster=self.cluster,
@@ -356,6 +361,7 @@ class ClusterConfig(Section):
             nodes=tuple(
                 RingNode(node.name, node.host, node.port, node.zone, node.weight)
                 for node in sorted(dc.nodes, key=lambda node: node.name)
+                if not node.spare or (agreed and (joined := agreed.node(node.name)) and not joined.leaves)
             ),
             cluster_version=CLUSTER_VERSION,
             restores=Restores(awaits_all=self.await_restore),

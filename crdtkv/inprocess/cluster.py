@@ -78,7 +78,7 @@ class InProcessCluster:
         self._restarted_s = -math.inf
         try:
             for datacenter, described in config.datacenters.items():
-                for name in [node.name for node in described.nodes]:
+                for name in [node.name for node in described.nodes if not node.spare]:
                     disk = self._disk(Owner(config.cluster, datacenter, name), path)
                     self.nodes[name] = Node(config, datacenter, name, disk, self.driver, self.bus, self._failed)
             self.driver.parts = [self.bus, *self.nodes.values()]

@@ -56,7 +56,7 @@ class Start:
             topology = await self._joined()
         bucket.known = topology
         self._disk.keep_topology(topology)
-        for difference in differences(topology, self._config.first_topology(self._datacenter)):
+        for difference in differences(topology, self._config.first_topology(self._datacenter, topology)):
             log.warning("the ring at epoch %d differs from the configuration: %s", topology.epoch, difference)
         return topology
 

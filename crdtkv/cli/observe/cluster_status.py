@@ -144,7 +144,7 @@ def ring(
             table(title, _RING, rows)
             if changing:
                 complain(changing)
-        for difference in differences(topology, cluster_of(config).first_topology(topology.datacenter)):
+        for difference in differences(topology, cluster_of(config).first_topology(topology.datacenter, topology)):
             complain(f"the ring differs from the configuration: {difference}")
         return
     identity = identity_of(bucket, type_tag, key)

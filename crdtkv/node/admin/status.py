@@ -146,7 +146,8 @@ def config_differences(parts: Parts, config: ClusterConfig) -> list[str]:
     cluster = parts.kernel.cluster
     topology, datacenter = cluster.ring.topology, cluster.datacenter
     peers = [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)]
-    return differences(topology, config.first_topology(datacenter)) + unconfigured(topology, cluster.peers, peers)
+    configured = config.first_topology(datacenter, topology)
+    return differences(topology, configured) + unconfigured(topology, cluster.peers, peers)
 
 
 def without_keys(status: dict[str, Any]) -> dict[str, Any]:
