@@ -138,6 +138,8 @@ class Figures(_Checked):
     client_links_used_ratio: Number = 0.0
     storage_sst_bytes: Number = 0.0
     storage_blob_bytes: Number = 0.0
+    storage_blob_garbage_bytes: OffPage[Number] = 0.0
+    disk_headroom_bytes: OffPage[Number] = 0.0
     storage_memtable_bytes: Number = 0.0
     storage_block_cache_bytes: Number = 0.0
     storage_pending_compaction_bytes: Number = 0.0
@@ -300,6 +302,8 @@ class NodeStatus(_Checked):
     unfilled: OffPage[Texts] = []
     is_leaving: OffPage[bool] = False
     has_entries: OffPage[bool] = True
+    #: Equal for nodes that share a file system.
+    disk_volume: OffPage[Text] = ""
     former_shards: OffPage[Whole] = 0
     bucket_generations: OffPage[dict[Text, Whole]] = {}
     #: For `ring.restores.restores_from`.

@@ -1,24 +1,28 @@
-"""`Autoscaler`: lets nodes of a data center join and leave as the load demands, and reports why.
+"""`Autoscaler`: lets nodes of a data center join and leave as its load and its data demand, and reports why.
 
-It measures the nodes from outside, and requests ordinary changes of the ring. `ring.load_balance` decides; `Machines`
+It measures the nodes from outside, and requests ordinary changes of the ring. `policy` decides; `Machines`
 start and stop the processes.
 """
 
 import asyncio
+import math
 import time
 from collections.abc import Callable
 from statistics import fmean
 from typing import Protocol
 
+from crdtkv.admin.node_status import Nodes, parsed
+from crdtkv.autoscale.checked_change import CheckedChange, NoRoom
+from crdtkv.autoscale.policy import Policy
 from crdtkv.autoscale.utilisation import measured
 from crdtkv.client.client import Client
-from crdtkv.client.ring_change import Change, completed, ring_node
+from crdtkv.client.ring_change import Change, ring_node
 from crdtkv.config.model import ClusterConfig, NodeConfig
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
-from crdtkv.ring.load_balance import Scaler, ScalingRules
+from crdtkv.ring.load_balance import ScalingRules
 
-#: How long a node may take to join, or to leave, before the change is taken back.
-_CHANGED_WITHIN_S = 3600.0
+#: A change that makes no progress for so long is taken back, and a spare that was too small is tried again.
+STALLED_S = 3600.0
 
 
 class Machines(Protocol):
@@ -68,7 +72,10 @@ class Autoscaler:
         self._say = say
         self._complain = complain
         self._client = client
-        self._scaler = Scaler(rules)
+        self._policy = Policy(rules)
+        #: The nodes to stop once they have left the ring, and when each spare was last found too small.
+        self._leaving: set[str] = set()
+        self._failed_s: dict[str, float] = {}
         self._measure_s = measure_s
         self._machines = machines
 
@@ -83,48 +90,82 @@ class Autoscaler:
 
     async def _decide(self, config: ClusterConfig) -> None:
         """Measure for a while, and let a node join or leave if that is due."""
-        told = next((node for node in (await self._client.status()).values() if node is not None), None)
-        if told is None:
-            raise NoNodeReachable("no node responds; not scaling")
-        in_ring = [name for name, weight in told["ring"].items() if weight]
-        nodes = {node.name: node for node in config.nodes}
-        asked = [node for name, node in nodes.items() if name in in_ring]
-        use = await measured(asked, self._measure_s, config.security)
-        if silent := [name for name in in_ring if name not in use]:
+        in_ring, _ = await self._ring()
+        members = [node for node in config.nodes if node.name in in_ring]
+        use = await measured(members, self._measure_s, config.security)
+        in_ring, nodes = await self._ring()
+        if silent := [name for name in in_ring if name not in use or nodes.get(name) is None]:
             self._complain(f"{', '.join(silent)}: no response; not scaling")
             return
-        mean = fmean(one.cpu for one in use.values())
-        wanted = self._scaler.decide(time.monotonic(), len(in_ring), mean)
-        reason = f"{len(in_ring)} nodes use {mean:.0%} of their cores"
-        if wanted > len(in_ring):
-            away = [node.name for node in self._client.topology.nodes if node.weight_back]
-            spare = [node for name, node in nodes.items() if name not in in_ring and name not in away]
-            if spare:
-                await self._join(spare[0], reason)
-            else:
-                self._complain(f"{reason}: another node is needed, but the configuration has no spare nodes")
-        elif wanted < len(in_ring):
-            await self._leave([name for name in nodes if name in in_ring][-1], reason)
+        spare, last = self._spare_in(config), sorted(members, key=lambda node: node.spare)[-1].name
+        join = leave = None
+        if spare is not None:
+            join = await self._planned(Change("join", spare.name, {spare.name: spare.weight}, ring_node(spare)), nodes)
+        if len(in_ring) > 1:
+            leave = await self._planned(_Drain("leave", weights={last: 0.0}), nodes)
+        step, reason = self._policy.decide(
+            time.monotonic(),
+            fmean(one.cpu for one in use.values()),
+            {name: nodes[name] for name in in_ring},
+            join.move if join else None,
+            leave.move if leave else None,
+            config.repair.max_mib_per_s,
+        )
+        if step > 0 and spare and join:
+            await self._join(spare.name, join, reason)
+        elif step < 0 and leave:
+            self._say(f"{reason}: {last} leaves")
+            self._leaving.add(last)
+            await self._complete(leave)
+        elif reason:
+            self._complain(reason)
 
-    async def _join(self, node: NodeConfig, reason: str) -> None:
-        self._say(f"{reason}: {node.name} joins")
-        await self._machines.start(node.name)
-        await self._complete(Change("join", node.name, {node.name: node.weight}, ring_node(node)))
+    async def _ring(self) -> tuple[list[str], Nodes]:
+        """Stop the nodes that have left; return those with a share of the ring, and all statuses."""
+        nodes = parsed(await self._client.status())
+        told = max(filter(None, nodes.values()), key=lambda node: node.epoch, default=None)
+        if told is None:
+            raise NoNodeReachable("no node responds; not scaling")
+        self._leaving.update(node.name for node in self._client.topology.nodes if node.leaves)  # as after a restart
+        for name in sorted(self._leaving - told.ring.keys()):
+            self._leaving.remove(name)
+            await self._machines.stop(name)
+        if told.ring_change:
+            raise InvalidRequest(f"a ring change is in progress ({told.ring_change.change}); not scaling")
+        return [name for name, weight in told.ring.items() if weight], nodes
 
-    async def _leave(self, node: str, reason: str) -> None:
-        self._say(f"{reason}: {node} leaves")
-        if await self._complete(Change("leave", weights={node: 0.0})):
-            await self._machines.stop(node)
+    def _spare_in(self, config: ClusterConfig) -> NodeConfig | None:
+        """Return the node to join next. One that is still handing over its data is the last resort."""
+        taken = {node.name for node in self._client.topology.nodes if node.weight or node.weight_back}
+        taken |= {name for name, at_s in self._failed_s.items() if time.monotonic() < at_s + STALLED_S}
+        spares = [node for node in config.nodes if node.name not in taken]
+        return min(spares, key=lambda node: node.name in self._leaving, default=None)
 
-    async def _complete(self, change: Change) -> bool:
-        """Make a change; take it back if that takes too long. Return whether it is complete."""
-        await change.planned(self._client)
-        await change.send(self._client)
-        is_complete = await completed(self._client, change, _CHANGED_WITHIN_S, self._say, is_quiet=True)
-        if not is_complete:
-            self._complain("the ring change timed out; aborting it")
+    async def _planned(self, change: Change, nodes: Nodes) -> CheckedChange:
+        return CheckedChange(self._client, change, await change.planned(self._client), nodes)
+
+    async def _join(self, name: str, join: CheckedChange, reason: str) -> None:
+        join.check()
+        self._say(f"{reason}: {name} joins")
+        await self._machines.start(name)
+        try:
+            await self._complete(join)
+        except NoRoom:
+            self._failed_s[name] = time.monotonic()
+            raise
+
+    async def _complete(self, change: CheckedChange) -> None:
+        """Make a change, however long that takes; take it back if it stalls."""
+        if not await change.complete(math.inf, self._say, STALLED_S) and self._client.topology.phase:
+            self._complain("the ring change makes no progress; aborting it")
             await self._client.change_ring("abort")
-        return is_complete
+
+
+class _Drain(Change):
+    """A leave that is done once the node has no share. It stays for as long as another data center lacks its writes."""
+
+    def is_followed(self, ring: dict[str, float]) -> bool:
+        return not any(map(ring.get, self.weights))
 
 
 async def _run(command: str, node: str) -> None:

@@ -1,8 +1,10 @@
 """Requests a ring change, and waits until all nodes have completed it."""
 
 import asyncio
+import math
+import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from crdtkv.client.client import Client
@@ -16,6 +18,11 @@ _LOOK_EVERY_S = 0.5
 _BEGUN_WITHIN_S = 30.0
 #: A change that has shown progress, and then none for this long without being complete, was aborted.
 _ABORTED_AFTER_S = 10.0
+#: A data center that is behind by this much holds up the cleanup after a change.
+_BEHIND_S = 10.0
+_ABORTED = "the change was aborted: run the command again to repeat it"
+_NOT_BEGUN = "the nodes have not started the change: check that NATS is running, then retry"
+_MOVED = ("entries_copied", "entries_filled", "merkle_repaired", "entries_released")
 
 
 class Change:
@@ -51,36 +58,74 @@ class Change:
                 return self.name not in ring and self.added is not None and ring.get(self.added.name, 0) > 0
         return all(abs(ring.get(name, -1) - weight) < 0.001 for name, weight in self.weights.items())
 
+    def is_known_to(self, node: dict[str, Any]) -> bool:
+        """Return whether a node's topology has this change, under way or complete."""
+        names = {self.name, *self.weights} - {""}
+        if node["ring_change"] and names.intersection(re.findall(r"[\w.-]+", node["ring_change"]["change"])):
+            return True
+        is_draining = self.kind == "leave" and not any(map(node["ring"].get, names))
+        return is_draining or self.is_followed(node["ring"])
+
 
 async def completed(
-    client: Client, change: Change, wait: float, say: Callable[[str], None], is_quiet: bool = False
+    client: Client,
+    change: Change,
+    wait: float,
+    say: Callable[[str], None],
+    is_quiet: bool = False,
+    stalled_s: float = math.inf,
+    check: Callable[[dict[str, Any]], Awaitable[None]] | None = None,
 ) -> bool:
-    """Wait until all nodes have completed a change, with progress; return whether they have.
+    """Wait until all nodes have completed a change, with progress; `check` gets their statuses.
+
+    Return False if it continues after `wait`, or has made no progress for `stalled_s`. The cleanup that follows is not
+    waited for while another data center holds it up.
 
     Raises:
         InvalidRequest: it does not begin, or was aborted.
     """
-    began_s = active_s = time.monotonic()
-    shown = ""
+    began_s = moved_s = known_s = time.monotonic()
+    shown, moved, has_begun = "", _moved([]), False
     while True:
-        nodes = [node for node in (await client.status()).values() if node is not None]
-        told = progress(nodes)
-        if not told and nodes and all(change.is_followed(node["ring"]) for node in nodes):
-            say(f"done after {time.monotonic() - began_s:.1f} s")
+        documents = await client.status()
+        if check is not None:
+            await check(documents)
+        nodes, now_s = [node for node in documents.values() if node is not None], time.monotonic()
+        is_known = any(map(change.is_known_to, nodes)) or (has_begun and not nodes)
+        if is_known:
+            known_s, has_begun = now_s, True
+        elif now_s - known_s >= (_ABORTED_AFTER_S if has_begun else _BEGUN_WITHIN_S):
+            raise InvalidRequest(_ABORTED if has_begun else _NOT_BEGUN)
+        if is_known and not is_quiet and (told := progress(nodes)) not in ("", shown):
+            say(shown := told)
+        if nodes and all(change.is_followed(node["ring"]) and _is_settled(node) for node in nodes):
+            say(f"done after {now_s - began_s:.1f} s")
             return True
-        if told or not nodes or any(change.is_followed(node["ring"]) for node in nodes):
-            active_s = time.monotonic()
-        elif shown and time.monotonic() - active_s >= _ABORTED_AFTER_S:
-            raise InvalidRequest("the change was aborted: run the command again to repeat it")
-        if told and told != shown:
-            if not is_quiet:
-                say(told)
-            shown = told
-        elif not told and not shown and time.monotonic() - began_s > _BEGUN_WITHIN_S:
-            raise InvalidRequest("the nodes have not started the change: check that NATS is running, then retry")
-        if time.monotonic() - began_s >= wait:
+        if moved != _moved(nodes):
+            moved, moved_s = _moved(nodes), now_s
+        if is_known and (now_s - began_s >= wait or now_s - moved_s >= stalled_s):
             return False
         await asyncio.sleep(_LOOK_EVERY_S)
+
+
+def _is_settled(node: dict[str, Any]) -> bool:
+    return not node["ring_change"] and bool(not node["former_shards"] or _behind(node))
+
+
+def _behind(node: dict[str, Any]) -> list[str]:
+    """Return the data centers for which a node keeps entries that it has handed over."""
+    lags = node.get("lag", {}).items()
+    return [name for name, lag in lags if lag["age_s"] >= _BEHIND_S or not lag.get("is_complete", True)]
+
+
+def _moved(nodes: list[dict[str, Any]]) -> list[object]:
+    """Return figures that change while the nodes that gain or give away data make progress."""
+    awaited = {name for node in nodes if node["ring_change"] for name in node["ring_change"]["waits_for"]}
+    return [
+        (node["ring_change"], node["comparing"], node["former_shards"], *map(node.get("counters", {}).get, _MOVED))
+        for node in nodes
+        if node["node"] in awaited or (node["former_shards"] and not awaited)
+    ]
 
 
 def progress(nodes: list[dict[str, Any]]) -> str:
@@ -95,6 +140,8 @@ def progress(nodes: list[dict[str, Any]]) -> str:
         )
     giving = {node["node"]: node["former_shards"] for node in nodes if node["former_shards"]}
     told = ", ".join(f"{name} {count:,}" for name, count in giving.items())
+    if behind := sorted({name for node in nodes if node["former_shards"] for name in _behind(node)}):
+        told += f"; they stay until {', '.join(behind)} has caught up"
     return f"partitions left to hand over: {told}" if giving else ""
 
 

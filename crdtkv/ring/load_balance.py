@@ -72,8 +72,9 @@ class Scaler:
 
     def __init__(self, rules: ScalingRules) -> None:
         self._rules = rules
-        #: When a number of nodes was wanted, the oldest first, since the last change.
-        self._wanted: list[tuple[float, int]] = []
+        #: Whether more (1) or fewer (-1) nodes have been wanted without a break, and since when.
+        self._step = 0
+        self._since_s = 0.0
 
     def wanted(self, nodes: int, use: float) -> int:
         """Return how many nodes have the use that is aimed at, if this many have this mean use."""
@@ -82,27 +83,18 @@ class Scaler:
         wanted = nodes if abs(ratio - 1) <= TOLERANCE else math.ceil(nodes * ratio)
         return min(max(wanted, rules.least), rules.most)
 
-    def decide(self, now_s: float, nodes: int, use: float) -> int:
+    def decide(self, now_s: float, nodes: int, use: float, lull_s: float = 0.0) -> int:
         """Return the number of nodes that there should be now: at most one more or one less than there are.
 
         More when a higher number was wanted for `up_after_s` without a break, fewer when a lower one was for
-        `down_after_s`. After a change both waits begin again.
+        `down_after_s`, and for `lull_s`. After a change both waits begin again.
         """
         rules = self._rules
-        self._wanted.append((now_s, self.wanted(nodes, use)))
-        while len(self._wanted) > 1 and self._wanted[1][0] <= now_s - max(rules.up_after_s, rules.down_after_s):
-            del self._wanted[0]
-        lately, long = self._during(now_s - rules.up_after_s), self._during(now_s - rules.down_after_s)
-        if nodes < rules.least or min(lately, default=0) > nodes:
-            change = 1
-        elif nodes > rules.most or max(long, default=nodes) < nodes:
-            change = -1
-        else:
+        step = max(-1, min(self.wanted(nodes, use) - nodes, 1))
+        if step != self._step:
+            self._step, self._since_s = step, now_s
+        wait_s = rules.up_after_s if step > 0 else max(rules.down_after_s, lull_s)
+        if rules.least <= nodes <= rules.most and now_s < self._since_s + wait_s:
             return nodes
-        self._wanted = []
-        return nodes + change
-
-    def _during(self, from_s: float) -> list[int]:
-        """Return the numbers that were wanted since then, with the one of that moment; none if that is not known."""
-        before = [count for at_s, count in self._wanted if at_s <= from_s]
-        return before[-1:] + [count for at_s, count in self._wanted if at_s > from_s] if before else []
+        self._step = 0
+        return nodes + step

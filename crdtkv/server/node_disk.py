@@ -50,6 +50,8 @@ class NodeDisk:
         self.store = open_store(data, config, open_files, is_only_copy)
         self._is_established = False
         self._boot = _present_boot()
+        #: Names the file system, for as long as its machine runs.
+        self.volume = f"{self._boot[:13]}/{data.stat().st_dev}"
         self.marker = RunMarker(data, owner.node, self._boot)
         self._is_only_copy = is_only_copy
         self._starts_remembered = 0

@@ -276,6 +276,7 @@ class NodeServer:
             "bus_warnings": self._home.warnings,
             "config_differs": config_differences(self.core.parts, self._config_file.current()),
             "disk_full_in_s": self._forecast.full_in_s,
+            "disk_volume": self._disk.volume,
             "erasure": self._erasure.snapshot(self.core),
             "events": self._recorder.own_events,
             "figures": {name: value for name, _, value in self._figures()},

@@ -4,25 +4,32 @@ Each prints what moves where, sends the change to all nodes, and waits until the
 it without this program, too: the same command waits for it again.
 """
 
+import asyncio
+from datetime import timedelta
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from crdtkv.admin.findings import answering
+from crdtkv.autoscale.checked_change import CheckedChange, NoRoom
+from crdtkv.autoscale.moves import MIB, room_of
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Wait
 from crdtkv.cli.output import EXIT_NO, complain, say, table
 from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.client import Client
-from crdtkv.client.ring_change import Change, completed, ring_node
+from crdtkv.client.ring_change import Change, ring_node
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InvalidRequest
+from crdtkv.operations.survey import ask_everybody
 from crdtkv.ring.changes import replicas_gained, ring_after
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import RingNode, Topology
 
 Name = Annotated[str, typer.Argument(help="The node.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would move, without changing anything.")]
+Force = Annotated[bool, typer.Option("--force", help="Go on although a disk seems to lack room for its new data.")]
 
 
 def register(app: typer.Typer) -> None:
@@ -33,14 +40,16 @@ def register(app: typer.Typer) -> None:
     app.command(name="set-weight")(set_weight)
 
 
-def join(name: Name, dry_run: DryRun = False, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
+def join(
+    name: Name, dry_run: DryRun = False, wait: Wait = 3600.0, config: ConfigFile = CONFIG, force: Force = False
+) -> None:
     """Add a node to the ring.
 
     Add the node to the configuration first, and start it before or after this command. Other nodes need no restart.
     Exits with 0 once the node has received its data.
     """
     datacenter, added, weight = _described(load(config), name)
-    _change(config, datacenter, Change("join", name, {name: weight}, added), dry_run, wait)
+    _change(config, datacenter, Change("join", name, {name: weight}, added), dry_run, wait, force)
 
 
 def leave(
@@ -50,6 +59,7 @@ def leave(
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
+    force: Force = False,
 ) -> None:
     """Remove nodes from the ring.
 
@@ -57,7 +67,7 @@ def leave(
     remaining replicas instead. Never restart a lost node with its old disk.
     """
     change = Change("lost" if lost else "leave", weights=dict.fromkeys(names, 0.0))
-    _change(config, _datacenter_of(cluster_of(config), names[0], dc), change, dry_run, wait)
+    _change(config, _datacenter_of(cluster_of(config), names[0], dc), change, dry_run, wait, force)
 
 
 def replace(
@@ -66,6 +76,7 @@ def replace(
     dry_run: DryRun = False,
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
+    force: Force = False,
 ) -> None:
     """Replace a permanently lost node.
 
@@ -73,7 +84,7 @@ def replace(
     and start it. Exits with 0 once the new node has received its data.
     """
     datacenter, added, _ = _described(load(config), by)
-    _change(config, datacenter, Change("replace", name, added=added), dry_run, wait)
+    _change(config, datacenter, Change("replace", name, added=added), dry_run, wait, force)
 
 
 def set_weight(
@@ -83,29 +94,36 @@ def set_weight(
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
+    force: Force = False,
 ) -> None:
     """Change a node's share of the data.
 
     Exits with 0 once the data has moved.
     """
-    _change(
-        config, _datacenter_of(cluster_of(config), name, dc), Change("weight", weights={name: weight}), dry_run, wait
-    )
+    change = Change("weight", weights={name: weight})
+    _change(config, _datacenter_of(cluster_of(config), name, dc), change, dry_run, wait, force)
 
 
-async def carry_out(client: Client, change: Change, dry_run: bool, wait: float) -> bool:
+async def carry_out(
+    client: Client, change: Change, dry_run: bool, wait: float, force: bool, max_mib_per_s: float
+) -> bool:
     """Print what moves, and make the change; return whether all nodes have completed it."""
-    wanted = await change.planned(client)
-    _show_plan(client.topology, wanted)
-    if dry_run:
-        return True
-    await change.send(client)
-    return await completed(client, change, wait, say)
+    planned = await CheckedChange.planned(client, change)
+    _show_plan(client.topology, planned.wanted)
+    _show_data(planned, max_mib_per_s)
+    try:
+        if not force:
+            planned.check()
+        return dry_run or await planned.complete(wait, say)
+    except NoRoom as error:
+        raise InvalidRequest(f"{error}. Add space or a node first, or pass --force") from None
 
 
-def _change(config: Path, datacenter: str | None, change: Change, dry_run: bool, wait: float) -> None:
+def _change(config: Path, datacenter: str | None, change: Change, dry_run: bool, wait: float, force: bool) -> None:
+    max_mib_per_s = cluster_of(config).repair.max_mib_per_s
+
     async def act(client: Client) -> bool:
-        return await carry_out(client, change, dry_run, wait)
+        return await carry_out(client, change, dry_run, wait, force, max_mib_per_s)
 
     if not with_client(config, datacenter, None, 5.0, act):
         complain("not done yet: the change continues in the background; run the same command again to wait for it")
@@ -128,6 +146,18 @@ def _show_plan(before: Topology, wanted: Topology) -> None:
     table(title, ("node", "weight", "weight then", "share", "share then", "replicas gained"), rows)
 
 
+def _show_data(planned: CheckedChange, max_mib_per_s: float) -> None:
+    """Print the bytes that each node gains, its room, and the time."""
+    rows = []
+    for name, size in sorted(planned.move.gained.items()):
+        node = planned.nodes.get(name)
+        room = None if node is None else room_of(node)
+        rows.append((name, round(size / MIB), "unknown" if room is None else round(room / MIB)))
+    if rows:
+        table("", ("node", "MiB gained", "MiB of room"), rows)
+        say(f"copying takes about {timedelta(seconds=round(planned.move.seconds(max_mib_per_s)))} beside clients")
+
+
 def _described(config: ClusterConfig, name: str) -> tuple[str, RingNode, float]:
     """Return the data center of a new node, the node as the ring describes it, and its weight.
 
@@ -142,6 +172,19 @@ def _described(config: ClusterConfig, name: str) -> tuple[str, RingNode, float]:
 
 
 def _datacenter_of(config: ClusterConfig, name: str, datacenter: str | None) -> str | None:
-    """Return the data center of a node: as given, or as configured."""
-    found = config.find_node(name)
-    return found[0] if datacenter is None and found is not None else datacenter
+    """Return the data center of a node: as given, as configured, or the one whose ring has it.
+
+    Raises:
+        InvalidRequest: none of several has.
+    """
+    if datacenter is not None or len(config.datacenters) == 1:
+        return datacenter
+    if found := config.find_node(name):
+        return found[0]
+    nodes = [*answering(asyncio.run(ask_everybody(config)))]
+    for its_datacenter, _, node in nodes:
+        if name in node.ring:
+            return its_datacenter
+    if not nodes:
+        return None  # connecting reports why
+    raise InvalidRequest(f"no node {name!r:.80} in the ring of {' or '.join(sorted({one[0] for one in nodes}))}")

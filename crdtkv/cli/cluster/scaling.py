@@ -13,7 +13,7 @@ import typer
 from crdtkv.autoscale.autoscaler import Autoscaler, Commands
 from crdtkv.autoscale.utilisation import Use, measured
 from crdtkv.cli.arguments import seconds
-from crdtkv.cli.cluster.ring_changes import DryRun, carry_out
+from crdtkv.cli.cluster.ring_changes import DryRun, Force, carry_out
 from crdtkv.cli.options import CONFIG, DAY_S, ConfigFile, Datacenter, Wait
 from crdtkv.cli.output import EXIT_NO, complain, say, table
 from crdtkv.cli.session import with_client
@@ -55,6 +55,7 @@ def rebalance(
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
+    force: Force = False,
 ) -> None:
     """Adjust node weights to even out resource usage.
 
@@ -74,7 +75,8 @@ def rebalance(
         if weights and by is Resource.DISK and not moved_share(client.topology, weights):
             say("changing the weights would not move any data: add a node")
             return True
-        return not weights or await carry_out(client, Change("weight", weights=weights), dry_run, wait)
+        change = Change("weight", weights=weights)
+        return not weights or await carry_out(client, change, dry_run, wait, force, configured.repair.max_mib_per_s)
 
     if not with_client(config, dc, None, 5.0, act):
         complain("not done yet: the change continues in the background; `crdtkv ring` shows its progress")
@@ -104,15 +106,15 @@ def autoscale(
         float, typer.Option(help="Seconds of sustained high load before scaling out.", callback=seconds(0, DAY_S))
     ] = 60.0,
     down_after: Annotated[
-        float, typer.Option(help="Seconds of sustained low load before scaling in.", callback=seconds(0, DAY_S))
+        float, typer.Option(help="Minimum seconds of low load before scaling in.", callback=seconds(0, DAY_S))
     ] = 600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
 ) -> None:
-    """Add and remove nodes as the load changes.
+    """Add and remove nodes as the load and the data change.
 
     Runs until interrupted. Configured nodes that are not in the ring are the spares; the last node in the file is
-    removed first. Without --start, the spares must already be running.
+    removed first, beginning with those marked `spare`. Without --start, the spares must already be running.
     """
     if least > most:
         raise InvalidRequest(f"--min must not exceed --max ({most}), got {least}")

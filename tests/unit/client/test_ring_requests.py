@@ -44,3 +44,39 @@ async def test_the_wait_for_a_change_ends_when_it_is_aborted(monkeypatch):
     client = SimpleNamespace(status=AsyncMock(side_effect=[{"a": idle}, {"a": changing}, {"a": idle}]))
     with pytest.raises(InvalidRequest, match="aborted"):
         await ring_change.completed(client, ring_change.Change("weight", weights={"a": 2}), 3600, print)
+
+
+IDLE = {"node": "a", "ring": {"a": 1.0, "b": 1.0}, "ring_change": None, "comparing": {}, "former_shards": 0}
+FILLING = IDLE | {"ring_change": {"change": "a: weight 1 → 2", "phase": "filling", "waits_for": ["a"]}}
+DONE, HEAVIER = IDLE | {"ring": {"a": 2.0}}, ring_change.Change("weight", weights={"a": 2})
+
+
+@pytest.fixture
+def waited(monkeypatch):
+    """Wait for a change with these statuses, which are 20 seconds apart."""
+
+    def wait(change, statuses, wait_s=3600, **options):
+        client = SimpleNamespace(status=AsyncMock(side_effect=[{"a": one} for one in statuses]))
+        monkeypatch.setattr(ring_change, "time", SimpleNamespace(monotonic=lambda: 20 * client.status.call_count))
+        return ring_change.completed(client, change, wait_s, print, **options)
+
+    monkeypatch.setattr(ring_change, "_LOOK_EVERY_S", 0)
+    return wait
+
+
+@pytest.mark.parametrize("copied", [0, 1])
+async def test_only_a_change_without_progress_is_given_up(waited, copied):
+    statuses = [FILLING | {"counters": {"entries_copied": copied * number}} for number in range(50)]
+    assert await waited(HEAVIER, [*statuses, DONE], stalled_s=60) == bool(copied)
+
+
+@pytest.mark.parametrize("other", [IDLE | {"former_shards": 5}, FILLING, None])
+async def test_a_change_that_never_began_is_not_said_to_continue(waited, other):
+    with pytest.raises(InvalidRequest, match="not started"):
+        await waited(ring_change.Change("lost", weights={"b": 0}), [other] * 5, wait_s=1)
+
+
+@pytest.mark.parametrize(("lag_s", "is_done"), [(1, False), (60, True)])
+async def test_a_cleanup_is_not_awaited_while_another_datacenter_holds_it_up(waited, lag_s, is_done, capsys):
+    assert await waited(HEAVIER, [DONE | {"former_shards": 5, "lag": {"us": {"age_s": lag_s}}}], wait_s=1) == is_done
+    assert ("until us has caught up" in capsys.readouterr().out) == is_done

@@ -1,0 +1,63 @@
+"""A month of daily peaks and quiet weekends, with the real policy, estimates and disk forecasts."""
+
+from collections import defaultdict
+from functools import cache
+
+import pytest
+
+from crdtkv.autoscale import moves, policy
+from crdtkv.autoscale.moves import move_to, room_of
+from crdtkv.ring.load_balance import ScalingRules
+from crdtkv.server.disk_forecast import hours_left
+
+from . import statuses
+from .statuses import GB, holding, joined, left, ring_of
+
+pytestmark = pytest.mark.long
+HOUR_S, DISK, MIB_PER_S = 3600, 2000 * GB, 32
+
+
+def month(data, daily_growth, peak_cores, size=3):
+    """Return the sizes of the ring, and the least room of any disk. A move takes twice its estimate."""
+    decisions, rooms = policy.Policy(ScalingRules(3, 9)), defaultdict(list)
+    sizes, ring, ends_at = [size], ring_of(size), 0
+    for hour in range(30 * 24):
+        if hour >= ends_at and len(ring.nodes) != sizes[-1]:
+            ring = ring_of(sizes[-1])
+        nodes = holding(ring, data + daily_growth * hour / 24, DISK)
+        for name, node in nodes.items():
+            hours = hours_left(rooms[name][-96:], room_of(node))
+            node.disk_full_in_s = hours and hours * HOUR_S
+            rooms[name].append(room_of(node))
+        if hour >= ends_at:
+            cores = peak_cores if 9 <= hour % 24 < 18 and hour // 24 % 7 < 5 else 0.3
+            both = move_to(joined(ring), nodes), move_to(left(ring), nodes)
+            if step := decisions.decide(hour * HOUR_S, cores / len(nodes), nodes, *both, MIB_PER_S).step:
+                sizes.append(len(nodes) + step)
+                ends_at = hour + 2 * both[step < 0].seconds(MIB_PER_S) / HOUR_S
+    return sizes, min(map(min, rooms.values()))
+
+
+@pytest.fixture(autouse=True)
+def _rings_are_built_once(monkeypatch):
+    for module, name in ((moves, "HashRing"), (moves, "ring_after"), (statuses, "HashRing")):
+        monkeypatch.setattr(module, name, cache(getattr(module, name)))
+
+
+def test_growing_data_adds_nodes_before_a_disk_is_full():
+    sizes, room = month(1000 * GB, 50 * GB, 2.4)
+    assert sizes == sorted(sizes)
+    assert 5 <= sizes[-1] <= 7
+    assert room > 0
+
+
+@pytest.mark.parametrize(("data", "follows_the_day"), [(GB, True), (1000 * GB, False)])
+def test_only_a_quick_move_is_undone_each_night(data, follows_the_day):
+    sizes, _ = month(data, 0, 2.4)
+    assert len(sizes) > 40 if follows_the_day else sizes == [3, 4]
+
+
+def test_an_idle_cluster_shrinks_only_while_its_data_fits():
+    sizes, room = month(1500 * GB, 0, 0.3, size=6)
+    assert sizes[-1] in (4, 5)
+    assert room > 300 * GB
