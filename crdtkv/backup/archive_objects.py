@@ -182,7 +182,7 @@ class Archive:
                 except _UNUSABLE as error:
                     if skip is None:
                         raise StorageError(f"{error}: --allow-incomplete skips it") from None
-                    skip(f"{error}: its changes are left out")
+                    skip(f"{error}: its changes are left out, so unlisted keys may be stale")
                 except OSError as error:
                     raise StorageError(f"{tempfile.gettempdir()}: {error.strerror}: set TMPDIR") from None
 

@@ -46,6 +46,8 @@ JUMP_MS: Final = 1000
 FOLLOWED_S: Final = 5.0
 #: An archiver of release 0.5.0 counts as running for so long after a request.
 OLD_ARCHIVER_S: Final = 60.0
+#: A healthy archive is behind by two rounds of its archiver.
+LAGGING_S: Final = 10.0
 _NAME: Final = re.compile(r"([\w.-]{1,140})(?:/([0-9]{1,15})(?:/([0-9a-f]{1,32}))?)?", re.ASCII)
 
 
@@ -126,6 +128,12 @@ class ArchiveFeed:
     def takes_deltas(self) -> bool:
         """Whether every archive can use a delta in place of its entry."""
         return self._with_deltas.issuperset(self._archives)
+
+    @property
+    def may_lack_writes(self) -> bool:
+        """Whether some node may never publish writes that this one has: one here is down, or an archive lags."""
+        is_down = len(self._cluster.alive) + 1 < len(self._cluster.ring.topology.nodes)
+        return is_down or max(self.lags_s.values(), default=0.0) > LAGGING_S
 
     def answer(self, action: str, name: str) -> bytes:
         """Carry out one of `ACTIONS`; the answer must wait until the step is durable.

@@ -6,7 +6,8 @@ different nodes apply the two, and the later one may overtake.
 
 An archive cannot ask. So its delta must reach back to before this node's unpublished writes; the rest of the basis is
 in the backup, or is published by whoever wrote it. A delta also repeats the kept changes of other nodes, which may die
-before they publish them.
+before they publish them. Not all are kept, so while the archive may lack writes, deltas are *chained*: each key goes
+whole once, and after that every delta builds only on what this node has sent.
 """
 
 from typing import Final
@@ -25,6 +26,13 @@ class StreamDeltas:
         self._recent = recent
         #: By storage key: the contexts of its last two messages; None if a receiver has asked for the whole entry.
         self._sent: dict[bytes, tuple[CausalContext, CausalContext] | None] = {}
+        self._is_chained = False
+
+    def chain(self, is_chained: bool) -> None:
+        """Chain the next deltas, or not."""
+        if is_chained and not self._is_chained:
+            self._sent = {}
+        self._is_chained = is_chained
 
     def take(self, storage_key: bytes, entry: Entry, basis_max: CausalContext | None) -> Change | None:
         """Return the change to send now, whose basis lies within `basis_max`; None for the whole entry.
@@ -37,6 +45,7 @@ class StreamDeltas:
             if (
                 change is not None
                 and basis_max.descends(change.basis)
+                and (not self._is_chained or sent[1].descends(change.basis))
                 and change.makes_up(context)
                 and change.delta.size < entry.size
             ):

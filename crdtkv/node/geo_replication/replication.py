@@ -291,6 +291,7 @@ class GeoReplication(Scheduled):
             return None
         if not features.small_deltas and not self.pacing.is_large(entry.size):
             return None
+        self._deltas.chain(self._outbox.is_archived and self._feed.may_lack_writes)
         if not self._outbox.is_archived:
             return self._deltas.take(storage_key, entry, entry.context)
         return self._deltas.take(storage_key, entry, basis if self._feed.takes_deltas else None)

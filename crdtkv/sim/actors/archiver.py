@@ -89,7 +89,7 @@ class Archiver:
         self._rounds, self._reports = self._rounds + 1, {}
         for node in self._world.nodes.values():
             takes_run = node.core is not None and node.core.parts.kernel.cluster.features.archive_format_2
-            name = f"{self.ledger.name}/0/{self.ledger.run}" if takes_run else self.ledger.name
+            name = f"{self.ledger.name}/{self.recoverable_ms}/{self.ledger.run}" if takes_run else self.ledger.name
             node.put(Received(node.number_of(self.name), 0, [BackupRequest(self._rounds, "follow", name)]))
         self._world.scheduler.after(ANSWER_S, self._read)
 

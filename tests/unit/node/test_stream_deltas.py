@@ -10,6 +10,7 @@ from crdtkv.archive.messages import entries_in
 from crdtkv.cli.app import app
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
+from crdtkv.node.geo_replication.archive_feed import LAGGING_S
 from crdtkv.node.geo_rpc.applying import APPLY_TIMEOUT_S
 from crdtkv.node.kernel.events import ConsumerIdle
 from crdtkv.ring.token import storage_key_of
@@ -21,7 +22,7 @@ KEY = identity_of("default", "set", "k")
 
 
 class Recorded(World):
-    version = 5
+    version, level = 5, "LOCAL_ALL"
 
     def __init__(self, **sections):
         super().__init__(**sections)
@@ -31,7 +32,7 @@ class Recorded(World):
         self.published.clear()
 
     def write(self, operation, *members, at="eu-1"):
-        request = MutateRequest(0, KEY, operation, [*map(cbor.encode_value, members)], None, 0, "LOCAL_ALL", 4000)
+        request = MutateRequest(0, KEY, operation, [*map(cbor.encode_value, members)], None, 0, self.level, 4000)
         assert isinstance(answered(self, at, request), MutateReply)
 
     def write_unheard(self, operation, member):
@@ -131,10 +132,13 @@ class Archiving(Recorded):
     version = 6
 
     def follow(self, name):
-        self.cores["eu-1"].parts.archive_feed.answer("follow", name)
+        self.cores["eu-1"].parts.archive_feed.answer("follow", name.replace("/1", f"/{self._now('eu-1').wall_ms}"))
 
     def sends_delta(self):
-        return next(entries_in(self.write_unheard("add", -1), {b"default": 0})).basis is not None
+        before = len(self.published)
+        self.write("add", -1)
+        self.settle(0.5)
+        return next(entries_in(self.published[before], {b"default": 0})).basis is not None
 
 
 def test_a_small_collection_sends_deltas_too():
@@ -172,3 +176,19 @@ def test_an_archive_gets_the_entry_if_the_kept_changes_lack_an_unpublished_write
     world.settle(2)
     assert next(entries_in(world.published[0], {b"default": 0})).basis is None
     assert world.sends_delta()
+
+
+@pytest.mark.parametrize("fault", ["a node is down", "the archive lags"])
+def test_while_an_archive_may_lack_writes_a_delta_builds_only_on_what_its_node_has_sent(fault):
+    world = Archiving()
+    world.follow("a/1/f")
+    assert world.sends_delta()
+    if fault == "a node is down":
+        world.crash("eu-3")
+    else:
+        world.settle(LAGGING_S + 1)
+    world.level = "LOCAL_QUORUM"
+    assert [world.sends_delta(), world.sends_delta()] == [False, True]
+    world.write("add", *range(1000, 1900), at="eu-2")  # too large to be kept
+    world.settle(2)
+    assert not world.sends_delta()
