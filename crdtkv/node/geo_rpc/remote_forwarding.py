@@ -239,7 +239,7 @@ class RemoteForwarding(Call):
         now_s = self._step.now.monotonic_s
         for datacenter in forward.candidates:
             known = self._contacts.get(datacenter)
-            if known is None or now_s - known.heard_s > ALIVE_S or not self._bus.is_elsewhere(known.node):
+            if known is None or known.heard_s < forward.heard_since_s or not self._bus.is_elsewhere(known.node):
                 continue
             is_serving = now_s - self._cluster.remote_liveness.heard_s(known.node) <= SERVING_S
             if is_serving and self._bus.has_room(known.node):
@@ -297,6 +297,13 @@ class _RemoteForward(Call):
         """The data centers to which the request may go now: at first only the first one."""
         has_waited = self._step.now.monotonic_s >= self._began_s + PROBE_ALL_AFTER_S
         return self._datacenters if has_waited else self._datacenters[:1]
+
+    @property
+    def heard_since_s(self) -> float:
+        """Since when a node must have answered. A retry needs a new answer, because its node may have just died."""
+        since_s = self._step.now.monotonic_s - ALIVE_S
+        is_retry = isinstance(self._request, MutateRequest) and Attempt(self._request.operation_id).number > 1
+        return max(since_s, self._began_s) if is_retry else since_s
 
     @property
     def _search_s(self) -> float:
