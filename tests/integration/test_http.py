@@ -11,6 +11,7 @@ import pytest
 import pytest_asyncio
 
 from crdtkv import LOCAL_ALL, Client, InvalidKey, InvalidRequest, UnknownBucket
+from crdtkv.admin.rates import REFUSED
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.server.disk_forecast import FILE_NAME
 
@@ -63,6 +64,13 @@ async def test_alerts_and_dashboard_use_metrics_that_there_are(cluster: LocalClu
         used = set(re.findall(r"\bcrdtkv_\w+(?=[{\[ )])", (MONITORING / file).read_text()))
         assert len(used) > 10, file
         assert {re.sub(r"_(bucket|count|sum)$", "", name) for name in used} <= exported, file
+
+
+async def test_grafana_counts_the_requests_that_are_refused_on_arrival_as_failed():
+    panels = json.loads((MONITORING / "grafana-dashboard.json").read_text())["panels"]
+    [share] = [one["targets"][0]["expr"] for one in panels if one["title"] == "Requests that fail"]
+    for side in share.split(" / "):
+        assert [name for name, counter in REFUSED.items() if f"crdtkv_{counter}_total" not in side] == ["connect"]
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool, a part of Prometheus, is not installed")

@@ -169,8 +169,9 @@ def test_expire_nx_replaces_the_default_ttl_once(form):
             assert stage.together(redis(f"EXPIRE {key} 5 NX", form=form)) == [[is_set]], key
 
 
+@pytest.mark.parametrize("hangs", [False, True])
 @pytest.mark.parametrize("victim", ["eu-1", "eu-2", "eu-3", "us-1"])
-def test_claims_from_another_datacenter_outlast_the_death_of_any_node(victim):
+def test_claims_from_another_datacenter_outlast_the_death_of_any_node(victim, hangs):
     async def claim(number):
         await asyncio.sleep(number / 100)
         return await connect()(f"HSETNX {number // 2} f {number}")
@@ -178,7 +179,9 @@ def test_claims_from_another_datacenter_outlast_the_death_of_any_node(victim):
     with stage_with(DECIDED, 2, 3) as stage:
         stage.machine.sleep(2)
         connect, site = stage.gateway("us"), stage.site
-        stage.machine.scheduler.after(0.35, lambda: site.retire(site.nodes[victim]))
+        stage.machine.scheduler.after(
+            0.35, site.nodes[victim].pause if hangs else lambda: site.retire(site.nodes[victim])
+        )
         replies = stage.together(*map(claim, range(60)))
         for key in range(30):
             assert sorted(replies[2 * key : 2 * key + 2]) == [[0], [1]]
