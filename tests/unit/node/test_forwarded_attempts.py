@@ -94,6 +94,7 @@ def test_a_retry_avoids_a_node_that_answered_other_requests_until_it_died(world)
     announce(world)
     request = MutateRequest(0, HITS, "increment", [1], None, 0, "LOCAL_QUORUM", 3900)
     retry = attempt_id(bytes(16), 2, ring_label("us", world.cores["us-1"].topology.ring_version))
+    world.request("eu-1", request)  # the last node to answer its probes gets the next ones
     world.crash(world.request("eu-1", request).actor.partition(".")[0])
     world.settle(0.3)
     assert isinstance(world.request("eu-1", request._replace(operation_id=retry, tried=["eu-1"])), MutateReply)
