@@ -333,7 +333,7 @@ class Client(Buckets):
 
         Raises:
             InvalidRequest: this is not the event loop in which the client was connected.
-            ClosedError: so, and that event loop is closed.
+            ClosedError: the event loop in which it was connected is closed.
         """
         await self._host.close()
 

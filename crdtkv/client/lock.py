@@ -54,7 +54,10 @@ class Lock:
 
     @property
     def token(self) -> int | None:
-        """The fencing token of the last acquisition, None before the first: higher than that of all earlier holders."""
+        """The fencing token of the last acquisition, None before the first.
+
+        With one deciding data center, it exceeds those of earlier holders; the manual lists the exceptions.
+        """
         return self._lease.token
 
     @property

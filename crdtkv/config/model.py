@@ -230,7 +230,7 @@ class CollectionConfig(Section):
     """Garbage collection of tombstones."""
 
     gc_grace_s: float = Field(default=864_000.0, ge=SETTLE_MAX_S)
-    """Minimum lifetime of a tombstone, unless its bucket sets another; 900 is the longest that a request can last.
+    """Minimum lifetime of a tombstone, unless its bucket sets another; a request and its messages can last 900 s.
     After that it is removed once every node of every data center confirms that no older version can return."""
     interval_s: float = Field(default=60.0, gt=0)
     """Interval between the roll calls of a node that has tombstones to collect. It does not limit their rate."""

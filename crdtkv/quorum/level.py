@@ -147,7 +147,7 @@ def Quorum(r: int, w: int) -> ConsistencyLevel:  # noqa: N802 - reads as a level
     """Return the level at which a read waits for `r` replicas and a write for `w`.
 
     Raises:
-        InvalidRequest: a count is not between 1 and `MAX_COUNT`.
+        InvalidRequest: a count is not between 1 and 9,999.
     """
     if type(r) is not int or type(w) is not int or not (1 <= r <= MAX_COUNT and 1 <= w <= MAX_COUNT):
         raise InvalidRequest(f"Quorum r and w must be integers from 1 to {MAX_COUNT}, not r={r!r:.40}, w={w!r:.40}")

@@ -36,7 +36,7 @@ def sections(name: str) -> Iterator[str]:
     described = [base for base in bases if base.__name__ in crdtkv.__all__ or base.__module__ in DESCRIBED_MODULES]
     if described:
         yield f"Extends `{described[0].__name__}`.\n"
-    fields = [ast.unparse(one) for one in node.body if isinstance(one, ast.AnnAssign)]
+    fields = [ast.unparse(one).partition(" = field(")[0] for one in node.body if isinstance(one, ast.AnnAssign)]
     if public := [field for field in fields if not field.startswith("_")]:
         yield _code("\n".join(public))
     hidden = [base for base in bases if not any(issubclass(one, base) for one in described)]
