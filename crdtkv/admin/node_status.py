@@ -304,6 +304,7 @@ class NodeStatus(_Checked):
     has_entries: OffPage[bool] = True
     #: Equal for nodes that share a file system.
     disk_volume: OffPage[Text] = ""
+    leaving_nodes: OffPage[Texts] = []
     former_shards: OffPage[Whole] = 0
     bucket_generations: OffPage[dict[Text, Whole]] = {}
     #: For `ring.restores.restores_from`.

@@ -12,7 +12,7 @@ from statistics import fmean
 from typing import Protocol
 
 from crdtkv.admin.node_status import Nodes, parsed
-from crdtkv.autoscale.checked_change import CheckedChange, NoRoom
+from crdtkv.autoscale.checked_change import CheckedChange, NoRoom, is_changing
 from crdtkv.autoscale.policy import Policy
 from crdtkv.autoscale.utilisation import measured
 from crdtkv.client.client import Client
@@ -97,7 +97,7 @@ class Autoscaler:
         if silent := [name for name in in_ring if name not in use or nodes.get(name) is None]:
             self._complain(f"{', '.join(silent)}: no response; not scaling")
             return
-        spare, last = self._spare_in(config), sorted(members, key=lambda node: node.spare)[-1].name
+        spare, last = self._spare_in(config, nodes), sorted(members, key=lambda node: node.spare)[-1].name
         join = leave = None
         if spare is not None:
             join = await self._planned(Change("join", spare.name, {spare.name: spare.weight}, ring_node(spare)), nodes)
@@ -126,17 +126,18 @@ class Autoscaler:
         told = max(filter(None, nodes.values()), key=lambda node: node.epoch, default=None)
         if told is None:
             raise NoNodeReachable("no node responds; not scaling")
-        self._leaving.update(node.name for node in self._client.topology.nodes if node.leaves)  # as after a restart
+        self._leaving.update(told.leaving_nodes)  # as after a restart
         for name in sorted(self._leaving - told.ring.keys()):
-            self._leaving.remove(name)
+            self._leaving.remove(name)  # a command that fails is reported once, and blocks no scaling
             await self._machines.stop(name)
         if told.ring_change:
             raise InvalidRequest(f"a ring change is in progress ({told.ring_change.change}); not scaling")
         return [name for name, weight in told.ring.items() if weight], nodes
 
-    def _spare_in(self, config: ClusterConfig) -> NodeConfig | None:
+    def _spare_in(self, config: ClusterConfig, nodes: Nodes) -> NodeConfig | None:
         """Return the node to join next. One that is still handing over its data is the last resort."""
-        taken = {node.name for node in self._client.topology.nodes if node.weight or node.weight_back}
+        taken = {node.name for node in self._client.topology.nodes if node.weight}
+        taken.update(*(node.taken_over for node in nodes.values() if node))
         taken |= {name for name, at_s in self._failed_s.items() if time.monotonic() < at_s + STALLED_S}
         spares = [node for node in config.nodes if node.name not in taken]
         return min(spares, key=lambda node: node.name in self._leaving, default=None)
@@ -145,10 +146,10 @@ class Autoscaler:
         return CheckedChange(self._client, change, await change.planned(self._client), nodes)
 
     async def _join(self, name: str, join: CheckedChange, reason: str) -> None:
-        join.check()
-        self._say(f"{reason}: {name} joins")
-        await self._machines.start(name)
         try:
+            join.check()
+            self._say(f"{reason}: {name} joins")
+            await self._machines.start(name)
             await self._complete(join)
         except NoRoom:
             self._failed_s[name] = time.monotonic()
@@ -156,7 +157,8 @@ class Autoscaler:
 
     async def _complete(self, change: CheckedChange) -> None:
         """Make a change, however long that takes; take it back if it stalls."""
-        if not await change.complete(math.inf, self._say, STALLED_S) and self._client.topology.phase:
+        is_complete = await change.complete(math.inf, self._say, STALLED_S)
+        if not is_complete and is_changing(parsed(await self._client.status())):
             self._complain("the ring change makes no progress; aborting it")
             await self._client.change_ring("abort")
 

@@ -25,7 +25,6 @@ class CheckedChange:
     def __init__(self, client: Client, change: Change, wanted: Topology, nodes: Nodes) -> None:
         self._client = client
         self._change = change
-        self._is_under_way = bool(client.topology.phase)
         self._unchecked: set[str] = set()
         self.wanted = wanted
         self.nodes = nodes
@@ -38,12 +37,10 @@ class CheckedChange:
         return cls(client, change, await change.planned(client), nodes)
 
     def check(self) -> None:
-        """Raise `NoRoom` unless it fits, or has begun already. `complete` then checks the nodes that are new."""
-        if self._is_under_way:
-            return
-        if shortages := [*self.move.shortages(self.nodes)]:
+        """Raise `NoRoom` unless it fits, or one has begun already. `complete` then checks the nodes that are new."""
+        if not is_changing(self.nodes) and (shortages := [*self.move.shortages(self.nodes)]):
             raise NoRoom(f"the change does not fit: {'; '.join(shortages)}")
-        self._unchecked = {name for name in self.move.gained if self.nodes.get(name) is None}
+        self._unchecked = {node.name for node in self.wanted.nodes if not node.weight} & self.move.gained.keys()
 
     async def complete(self, wait_s: float, say: Callable[[str], None], stalled_s: float = math.inf) -> bool:
         """Make the change, and wait as `ring_change.completed` does; quietly if it may stall. Raises `NoRoom` too."""
@@ -57,6 +54,18 @@ class CheckedChange:
                 continue
             self._unchecked.remove(name)
             left = Move({name: max(0, self.move.gained[name] - stored_by(node))}, {}, 0)
-            if node.ring_change and (shortage := next(left.shortages({name: node}), "")):
+            if (
+                node.ring_change
+                and name in node.ring_change.waits_for
+                and (shortage := next(left.shortages({name: node}), ""))
+            ):
                 await self._client.change_ring("abort")
-                raise NoRoom(f"the change does not fit, and is being aborted: {shortage}")
+                raise NoRoom(
+                    f"the change does not fit, and is being aborted: {shortage}. That node stays in the ring without "
+                    f"a share, until `crdtkv leave {name}`"
+                )
+
+
+def is_changing(nodes: Nodes) -> bool:
+    """Return whether a ring change is under way. The topology of a client does not show that."""
+    return any(node and node.ring_change for node in nodes.values())

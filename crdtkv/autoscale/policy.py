@@ -43,16 +43,19 @@ class Policy:
     ) -> Verdict:
         """Judge the `nodes` with a share of the ring, by their mean `cpu`. An impossible move is None."""
         size, reason = len(nodes), f"{len(nodes)} nodes use {cpu:.0%} of their cores"
-        if self._size not in (0, size) or any(node and node.former_shards for node in nodes.values()):
+        if 0 < self._size < size or any(node and node.former_shards for node in nodes.values()):
             self._moved_s = now_s
         self._size = size
         leave_s = leave.seconds(max_mib_per_s) if leave else 0.0
         lull_s = next((lull_s for move_s, lull_s in LULLS_S if leave_s >= move_s), 0)
         step, filling = self._scaler.decide(now_s, size, cpu, lull_s) - size, _filling(nodes)
-        if join and size < self._rules.most and now_s >= self._moved_s + FORECAST_S:
-            for name, left_s in filling.items():
-                if join.shed.get(name) and left_s < JOINS_AHEAD * join.seconds(max_mib_per_s) + FORECAST_S:
-                    return Verdict(1, f"the disk of {name} has room for {left_s / HOUR_S:.1f} hours")
+        ahead_s = FORECAST_S + (JOINS_AHEAD * join.seconds(max_mib_per_s) if join else 0.0)
+        urgent = [name for name, left_s in filling.items() if left_s < ahead_s]
+        if urgent and step <= 0 and now_s >= self._moved_s + FORECAST_S:
+            reason = f"the disk of {urgent[0]} has room for {filling[urgent[0]] / HOUR_S:.1f} hours"
+            if join and size < self._rules.most and any(map(join.shed.get, urgent)):
+                return Verdict(1, reason)
+            return Verdict(0, f"{reason}, and no spare within --max would relieve it")
         if step > 0 and join is None:
             return Verdict(0, f"{reason}: another node is needed, but the configuration has no spare nodes")
         if step < 0:

@@ -63,7 +63,8 @@ class Change:
         names = {self.name, *self.weights} - {""}
         if node["ring_change"] and names.intersection(re.findall(r"[\w.-]+", node["ring_change"]["change"])):
             return True
-        is_draining = self.kind == "leave" and not any(map(node["ring"].get, names))
+        without_share = [name for name, weight in node["ring"].items() if not weight]  # all that 0.5.0 tells
+        is_draining = self.kind == "leave" and not names.isdisjoint(node.get("leaving_nodes", without_share))
         return is_draining or self.is_followed(node["ring"])
 
 

@@ -280,6 +280,7 @@ class NodeServer:
             "erasure": self._erasure.snapshot(self.core),
             "events": self._recorder.own_events,
             "figures": {name: value for name, _, value in self._figures()},
+            "leaving_nodes": [node.name for node in self.core.topology.nodes if node.leaves],
             "remote_bus_problems": self._remotes.problems,
             "certificate_expires_s": self._certificates.expires_s if self._certificates is not None else None,
             "expiring_users": self._links.access.expiring() if self._links.access is not None else {},

@@ -10,10 +10,13 @@ import pytest
 
 import crdtkv
 from crdtkv import EACH_QUORUM, Client
+from crdtkv.autoscale import autoscaler
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig, MembershipConfig
+from crdtkv.config.selection import only
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_block, free_ports, on_free_ports, on_ports
+from crdtkv.ring.load_balance import ScalingRules
 from tests.integration.conftest import DATACENTERS, addresses
 from tests.integration.load import Load
 from tests.integration.program import Outcome, run, start
@@ -164,6 +167,17 @@ async def test_nodes_join_and_leave_as_the_load_demands(tmp_path: Path) -> None:
         await eventually(lambda: weights(kv), lambda found: "eu-4" not in found)
         await eventually(lambda: asyncio.to_thread((tmp_path / "eu-4.stopped").exists), bool)
         await writes.assert_kept(kv)
+
+
+async def test_the_autoscaler_aborts_the_join_of_a_spare_that_never_starts(tmp_path, monkeypatch):
+    monkeypatch.setattr(autoscaler, "STALLED_S", 1)
+    config, said = on_free_ports(only(load(DATACENTERS), "eu")), []
+    grown = with_nodes(config, eu_4="a")
+    async with LocalCluster(config, tmp_path), crdtkv.connect(config) as kv:
+        scaler = autoscaler.Autoscaler(kv, ScalingRules(4, 4), 0.1, autoscaler.Commands("", ""), print, said.append)
+        await scaler._decide(grown)
+        assert said == ["the ring change makes no progress; aborting it"]
+        await eventually(kv.status, lambda nodes: not any(one and one["ring_change"] for one in nodes.values()))
 
 
 async def test_a_cluster_starts_again_although_a_node_has_left(tmp_path: Path) -> None:

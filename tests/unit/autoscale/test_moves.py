@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from crdtkv.admin.node_status import RingChange
 from crdtkv.autoscale.checked_change import CheckedChange, NoRoom
 from crdtkv.autoscale.moves import move_to, stored_by
 from crdtkv.client.ring_change import Change
@@ -35,10 +36,19 @@ def test_a_bucket_with_one_replica_moves_once():
 
 
 async def test_a_join_is_taken_back_when_the_new_disk_turns_out_too_small():
-    topology, new = ring_of(3), {"figures": {"disk_headroom_bytes": GB}, "ring_change": {"phase": "filling"}}
+    topology, new = ring_of(3), {"figures": {"disk_headroom_bytes": GB}, "ring_change": {"waits_for": ["eu-4"]}}
     client = SimpleNamespace(topology=topology, status=AsyncMock(return_value={"eu-4": new}), change_ring=AsyncMock())
     join = CheckedChange(client, Change("join", "eu-4"), joined(topology), holding(topology, 9 * GB, 99 * GB))
     join.check()
     with pytest.raises(NoRoom, match=r"eu-4 needs [\d,]+ MiB, and has 954 MiB"):
         await join.complete(60, print)
     client.change_ring.assert_called_with("abort")
+
+
+def test_a_command_that_is_repeated_during_its_change_is_not_refused():
+    nodes = holding(ring_of(4), 900 * GB, 1000 * GB)
+    leave = CheckedChange(None, Change("leave", "eu-4"), left(ring_of(4)), nodes)
+    with pytest.raises(NoRoom):
+        leave.check()
+    nodes["eu-1"].ring_change = RingChange(phase="filling")
+    leave.check()

@@ -80,3 +80,10 @@ async def test_a_change_that_never_began_is_not_said_to_continue(waited, other):
 async def test_a_cleanup_is_not_awaited_while_another_datacenter_holds_it_up(waited, lag_s, is_done, capsys):
     assert await waited(HEAVIER, [DONE | {"former_shards": 5, "lag": {"us": {"age_s": lag_s}}}], wait_s=1) == is_done
     assert ("until us has caught up" in capsys.readouterr().out) == is_done
+
+
+async def test_a_node_without_a_share_is_leaving_only_if_the_topology_says_so(waited):
+    leave, idle = ring_change.Change("leave", weights={"b": 0}), IDLE | {"ring": {"a": 1, "b": 0}, "leaving_nodes": []}
+    assert not await waited(leave, [idle | {"leaving_nodes": ["b"]}], wait_s=1)
+    with pytest.raises(InvalidRequest, match="not started"):
+        await waited(leave, [idle] * 5, wait_s=1)
