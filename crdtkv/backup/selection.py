@@ -83,12 +83,7 @@ class Selection:
                 self._note(f"ignoring backup {_described(other.newest(until_ms))}, which is of another cluster")
         if at_ms is None and self._purpose.rebuilds:
             self._check_not_emptied(line)
-            for lost_one in filter(line.succeeds, timelines):
-                if not line.outlasts(lost_one):
-                    self._note(
-                        "the latest data is that of a rebuilt cluster. For writes of the lost one that it lacks, "
-                        f"pass --name {lost_one.newest().name}, which --at can continue from"
-                    )
+            self._name_lost_ones(line)
         return line.backups
 
     def at(self, backups: list[Manifest], at_ms: int | None, may_be_incomplete: bool) -> Selected:
@@ -149,6 +144,16 @@ class Selection:
                 f"the latest backup may lack keys of bucket {', '.join(lost)}, whose disks were lost, replaced "
                 f"or rolled back. For the data from before that, pass --name {last}; if nothing was lost "
                 f"or it has been restored, pass --name {line.newest().name}. --at can continue from either{earlier}"
+            )
+
+    def _name_lost_ones(self, line: Timeline) -> None:
+        """Point to the clusters that one has lately succeeded. If any had its addresses, the others were rehearsals."""
+        lost = [one for one in self._timelines if line.succeeds(one) and not line.outlasts(one)]
+        for one in [*filter(line.has_replaced, lost)] or lost:
+            caution = "" if line.has_replaced(one) else ". Make sure that it is not of a rehearsal"
+            self._note(
+                "the latest data is that of a rebuilt cluster. For writes of the lost one that it lacks, "
+                f"pass --name {_described(one.newest())}, which --at can continue from{caution}"
             )
 
     def _after(self, found: list[Recoverable], backups: list[Manifest]) -> Manifest | None:

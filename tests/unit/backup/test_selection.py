@@ -165,6 +165,13 @@ def test_a_backup_after_a_rollback_that_only_the_archiver_saw_is_not_the_latest(
     assert Pruning(repository, Retention(), 1e9).expired == []
 
 
+def test_an_archived_rehearsal_is_not_recommended_as_the_lost_cluster(stored, capsys):
+    backups = of(REAL, 1), of(SPARE, 2, ["orders"]), of(REBUILT, 5, ["orders"])
+    assert latest(stored(*backups, ledger=archived(3, identity=SPARE)), REBUILDING) == "at5"
+    advice = capsys.readouterr().out
+    assert ("--name at1" in advice, "--name at2" in advice) == (True, False)
+
+
 def test_after_two_losses_the_refusal_names_the_later_one_first(stored):
     losses = [Rollback(ms(hour), ms(hour + 1), "eu", FOUR) for hour in (2, 5) for _ in range(4)]
     repository = stored(of(REAL, 1), of(REAL, 4), of(REAL, 7), ledger=rolled_back(losses))
