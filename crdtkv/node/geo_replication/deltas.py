@@ -7,9 +7,11 @@ different nodes apply the two, and the later one may overtake.
 An archive cannot ask. So its delta must reach back to before this node's unpublished writes; the rest of the basis is
 in the backup, or is published by whoever wrote it. A delta also repeats the kept changes of other nodes, which may die
 before they publish them. Not all are kept, so while the archive may lack writes, deltas are *chained*: each key goes
-whole once, and after that every delta builds only on what this node has sent.
+whole once, and after that every delta builds only on what this node has sent. So does one that would leave out a
+change which is too young for its absence from the archive to show.
 """
 
+from math import inf
 from typing import Final
 
 from crdtkv.causality.context import EMPTY, CausalContext
@@ -34,18 +36,21 @@ class StreamDeltas:
             self._sent = {}
         self._is_chained = is_chained
 
-    def take(self, storage_key: bytes, entry: Entry, basis_max: CausalContext | None) -> Change | None:
+    def take(
+        self, storage_key: bytes, entry: Entry, basis_max: CausalContext | None, young_s: float = inf
+    ) -> Change | None:
         """Return the change to send now, whose basis lies within `basis_max`; None for the whole entry.
 
-        A row that is sent again travels whole.
+        A row that is sent again travels whole. Changes from `young_s` on may be unpublished.
         """
         sent, context = self._sent.get(storage_key, (EMPTY, EMPTY)), entry.context
         if basis_max is not None and sent is not None and sent[1] != context:
             change = self._recent.since(storage_key, sent[0])
+            is_chained = self._is_chained or not self._recent.has_all_since(storage_key, young_s)
             if (
                 change is not None
                 and basis_max.descends(change.basis)
-                and (not self._is_chained or sent[1].descends(change.basis))
+                and (not is_chained or sent[1].descends(change.basis))
                 and change.makes_up(context)
                 and change.delta.size < entry.size
             ):

@@ -19,7 +19,7 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import Actor, actor_name, node_of, parse_identity
 from crdtkv.logs.log_text import LineRate
-from crdtkv.node.geo_replication.archive_feed import ArchiveFeed
+from crdtkv.node.geo_replication.archive_feed import LAGGING_S, ArchiveFeed
 from crdtkv.node.geo_replication.deltas import StreamDeltas
 from crdtkv.node.geo_replication.pacing import Gathering, Pacing
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
@@ -294,7 +294,8 @@ class GeoReplication(Scheduled):
         self._deltas.chain(self._outbox.is_archived and self._feed.may_lack_writes)
         if not self._outbox.is_archived:
             return self._deltas.take(storage_key, entry, entry.context)
-        return self._deltas.take(storage_key, entry, basis if self._feed.takes_deltas else None)
+        young_s = self._step.now.monotonic_s - LAGGING_S
+        return self._deltas.take(storage_key, entry, basis if self._feed.takes_deltas else None, young_s)
 
     def _publish(self, content: list[Any], first: tuple[int, bytes], receivers: Sequence[str]) -> None:
         message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)

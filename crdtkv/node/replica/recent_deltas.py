@@ -14,6 +14,7 @@ Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), se
 """
 
 from collections import OrderedDict, deque
+from math import inf
 from typing import NamedTuple
 
 from crdtkv.causality.context import CausalContext
@@ -46,11 +47,14 @@ class RecentDeltas:
     def __init__(self, total_bytes_max: int = 1 << 62) -> None:
         self._total_bytes_max = total_bytes_max
         self._total_bytes = 0
-        #: Each basis with its delta, encoded: a parsed one takes over ten times the memory.
-        self._changes: OrderedDict[bytes, deque[tuple[CausalContext, bytes]]] = OrderedDict()
+        #: Each basis with its delta and its time. A parsed delta would take over ten times the memory.
+        self._changes: OrderedDict[bytes, deque[tuple[CausalContext, bytes, float]]] = OrderedDict()
         self._bytes: dict[bytes, int] = {}
+        #: The time of the last change that is not kept: of some keys, and at the latest of all others.
+        self._missed_s: dict[bytes, float] = {}
+        self._others_missed_s = -inf
 
-    def note(self, storage_key: bytes, basis: CausalContext, delta: Entry) -> None:
+    def note(self, storage_key: bytes, basis: CausalContext, delta: Entry, now_s: float = 0.0) -> None:
         """Add a change; if a change of a key cannot be kept, the key is dropped."""
         if delta.size > CHANGE_BYTES_MAX or not delta.state.has_partial_deltas:
             self.forget(storage_key)
@@ -58,13 +62,27 @@ class RecentDeltas:
         self._total_bytes -= self._memory_of(storage_key)
         changes = self._changes.pop(storage_key, None) or deque()
         self._changes[storage_key] = changes  # the key that was changed last stays longest
-        changes.append((basis, delta.to_bytes()))
+        changes.append((basis, delta.to_bytes(), now_s))
         self._bytes[storage_key] = self._bytes.get(storage_key, 0) + delta.size
         while len(changes) > CHANGES_MAX or self._bytes[storage_key] > BYTES_MAX:
-            self._bytes[storage_key] -= len(changes.popleft()[1])
+            _, dropped, at_s = changes.popleft()
+            self._bytes[storage_key] -= len(dropped)
+            self.miss(storage_key, at_s)
         self._total_bytes += self._memory_of(storage_key)
         while len(self._changes) > KEYS_MAX or self._total_bytes > self._total_bytes_max:
-            self.forget(next(iter(self._changes)))
+            oldest = next(iter(self._changes))
+            self.miss(oldest, self._changes[oldest][-1][2])
+            self.forget(oldest)
+
+    def miss(self, storage_key: bytes, at_s: float) -> None:
+        """Note the time of a change that is not kept."""
+        self._missed_s[storage_key] = max(at_s, self._missed_s.pop(storage_key, self._others_missed_s))
+        if len(self._missed_s) > KEYS_MAX:
+            self._others_missed_s = max(self._others_missed_s, self._missed_s.pop(next(iter(self._missed_s))))
+
+    def has_all_since(self, storage_key: bytes, since_s: float) -> bool:
+        """Return whether no change of a key was missed since a time."""
+        return self._missed_s.get(storage_key, self._others_missed_s) < since_s
 
     def _memory_of(self, storage_key: bytes) -> int:
         changes = self._changes.get(storage_key)
@@ -80,6 +98,7 @@ class RecentDeltas:
         """Drop all changes."""
         self._changes = OrderedDict()
         self._bytes = {}
+        self._missed_s, self._others_missed_s = {}, -inf
         self._total_bytes = 0
 
     def behind(self, storage_key: bytes, seen: CausalContext) -> Entry | None:
@@ -94,7 +113,7 @@ class RecentDeltas:
 
     def _count_lacking(self, storage_key: bytes, seen: CausalContext) -> int:
         """Return how many changes follow the latest basis that a replica has seen, 0 if it has seen none."""
-        for count, (basis, _) in enumerate(reversed(self._changes.get(storage_key, ())), 1):
+        for count, (basis, _, _) in enumerate(reversed(self._changes.get(storage_key, ())), 1):
             if seen.descends(basis):
                 return count
         return 0
@@ -108,7 +127,7 @@ class RecentDeltas:
         changes = [*self._changes.get(storage_key, ())][-last:]
         if not changes:
             return None
-        return Change(changes[0][0], _joined([Entry.from_bytes(delta) for _, delta in changes]))
+        return Change(changes[0][0], _joined([Entry.from_bytes(delta) for _, delta, _ in changes]))
 
 
 def _joined(deltas: list[Entry]) -> Entry:

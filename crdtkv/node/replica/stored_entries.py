@@ -11,6 +11,7 @@ from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.entry_format import HEADS
 from crdtkv.crdt.packing import COLLECTION_HEADS
@@ -270,9 +271,13 @@ class StoredEntries:
         """Put an entry that is large, or was: trees are updated later, other replicas and the disk get differences."""
         before = self.get(key.storage_key)
         if before is not None and change is not None and self.limits.is_large(entry):
-            self.recent.note(key.storage_key, before.context, change)
+            self.recent.note(key.storage_key, before.context, change, self._step.now.monotonic_s)
         else:
             self.recent.forget(key.storage_key)
+        if key.type_tag not in REPLACED_WHOLE and not (
+            self.recent.has(key.storage_key) and self.limits.is_large(before)
+        ):
+            self.recent.miss(key.storage_key, self._step.now.monotonic_s)
         shard = self._shards.shard_of(key.storage_key)
         self._forest.changed_largely(shard, key.storage_key, before.to_bytes if before is not None else _nothing)
         self._store.put_entry(key.storage_key, entry.pieces, entry.size, may_be_patched)

@@ -13,6 +13,7 @@ from crdtkv.ids import identity_of
 from crdtkv.node.geo_replication.archive_feed import LAGGING_S
 from crdtkv.node.geo_rpc.applying import APPLY_TIMEOUT_S
 from crdtkv.node.kernel.events import ConsumerIdle
+from crdtkv.node.replica.recent_deltas import CHANGES_MAX
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from tests.unit.node.placed_keys import EU, US, answered
@@ -192,3 +193,15 @@ def test_while_an_archive_may_lack_writes_a_delta_builds_only_on_what_its_node_h
     world.write("add", *range(1000, 1900), at="eu-2")  # too large to be kept
     world.settle(2)
     assert not world.sends_delta()
+
+
+@pytest.mark.parametrize(("writes", "members"), [(1, 900), (CHANGES_MAX + 1, 1)])
+@pytest.mark.parametrize("is_young", [True, False])
+def test_a_delta_does_not_build_on_a_young_write_that_it_leaves_out(writes, members, is_young):
+    world = Archiving()
+    world.follow("a/1/f")
+    for number in range(1, writes + 1):
+        world.write("add", *range(1000 * number, 1000 * number + members), at="eu-2")
+    world.settle(2 if is_young else LAGGING_S + 1)
+    world.follow("a/1/f")
+    assert [world.sends_delta(), world.sends_delta()] == [not is_young, True]
