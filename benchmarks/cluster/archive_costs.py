@@ -34,9 +34,9 @@ INCREMENT_BYTES_MAX = 3000
 RECORDS = 20_000
 #: Runs the program, and prints the name of each request to S3.
 COUNTING = """
-import runpy, botocore.handlers
+import botocore.handlers, crdtkv.cli.app
 botocore.handlers.BUILTIN_HANDLERS.append(("before-send.s3", lambda event_name, **_: print(event_name, flush=True)))
-runpy.run_module("crdtkv", run_name="__main__")
+crdtkv.cli.app.main()
 """
 
 
@@ -67,7 +67,6 @@ async def stream_bytes(directory: Path) -> int:
 
 async def follow(kv: Client, players: list[str], place: str, directory: Path, seconds: float) -> bool:
     """Print the costs of both loads; return whether increments are small enough."""
-    await asyncio.sleep(5)
     before, streamed, count = costs(place, directory), await stream_bytes(directory), BOARD_S / TICK_S
     await serve(kv, players, BOARD_S, 0)
     await asyncio.sleep(5)
@@ -97,7 +96,8 @@ async def measure(place: str, directory: Path, members: int, seconds: float) -> 
     """Print all figures; return whether the target is met."""
     players, served = [str(uuid.uuid4()) for _ in range(members)], directory / "served"
     async with LocalCluster(config_of(2, 1), served) as cluster, crdtkv.connect(cluster.config, timeout=120) as kv:
-        await kv.big_board("players").set_many(dict.fromkeys(players, 1))
+        for first in range(0, members, 10_000):
+            await kv.big_board("players").set_many(dict.fromkeys(players[first : first + 10_000], 1))
         await kv.put_many({f"record:{number}": os.urandom(1000) for number in range(RECORDS)})
         while any(node["outbox_rows"] for node in (await kv.status()).values()):  # noqa: ASYNC110
             await asyncio.sleep(1)
@@ -106,7 +106,10 @@ async def measure(place: str, directory: Path, members: int, seconds: float) -> 
         archiver = Child("archiver", [sys.executable, "-P", "-c", COUNTING, *command], served / "archiver.log")
         await archiver.start()
         try:
+            await asyncio.sleep(10)
+            assert archiver.is_running, archiver.last_words()
             is_met = await follow(kv, players, place, served, seconds)
+            assert archiver.is_running, archiver.last_words()
         finally:
             await archiver.stop()
     plain_s = await restore_s(place, directory / "plain")

@@ -43,13 +43,20 @@ class _Delta(NamedTuple):
 
 
 class MergedChanges:
-    """Fills the `merged` rows. `saved` returns the backup's versions of a storage key."""
+    """Fills the `merged` rows. `saved` returns the backup's versions of a key; `progress` counts the merged deltas."""
 
-    def __init__(self, merged: ScratchRows, waiting: ScratchRows, saved: Callable[[bytes], list[Life]]) -> None:
+    def __init__(
+        self,
+        merged: ScratchRows,
+        waiting: ScratchRows,
+        saved: Callable[[bytes], list[Life]],
+        progress: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        self._progress = progress
         self._merged = merged
         self._waiting = waiting
         self._saved = saved
-        self._count = self._waiting_bytes = self._left_bytes = 0
+        self._count = self._done = self._waiting_bytes = self._left_bytes = 0
 
     def add(self, change: Archived, sent_ms: int) -> None:
         """Take an entry or a delta."""
@@ -114,6 +121,8 @@ class MergedChanges:
         if after := with_delta(lives, delta.basis, delta.encoded):
             self._waiting.delete(delta.row)
             self._waiting_bytes -= len(delta.row) + len(delta.encoded)
+            self._done += 1
+            self._progress(self._done)
         return after
 
     def _waiting_by_key(self) -> Iterator[tuple[bytes, Iterator[_Delta]]]:

@@ -102,10 +102,11 @@ def replayed(
     progress: Callable[[int, int], None],
     skip: Skip | None,
     tell: Callable[[str], None] = lambda _: None,
+    merging: Callable[[int], None] = lambda _: None,
 ) -> Iterator[Replayed]:
     """Yield the data at a time, for a prefix in some buckets (all). `progress` and `skip` are for `Archive.changes`.
 
-    `tell` gets a line for each key that lacks some deltas, because their basis is missing.
+    `tell` gets a line for each key that lacks some deltas, because their basis is missing; `merging` counts the others.
 
     Raises:
         ConfigError: there is no `skip`, and such a delta is too old for its basis to have been on its way.
@@ -116,7 +117,7 @@ def replayed(
         generations = data.generations
         wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
         with scratch_rows() as waiting:
-            changes = MergedChanges(store, waiting, _versions_in(data))
+            changes = MergedChanges(store, waiting, _versions_in(data), merging)
             for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
                 for one in entries_in(payload, wanted):
                     if one.identity.split(b"\0", 2)[2].startswith(prefix) and not _leaves_no_trace(one, at_ms):

@@ -97,7 +97,10 @@ def opened(
         backup = stack.enter_context(contextlib.closing(backup_in([copies], manifest.name, scanned)))
         if chosen.changes:
             with transfer_progress("replaying") as progress:
-                replay = replayed(backup, chosen.changes, chosen.at_ms, buckets, prefix, progress, skip, complain)
+                merging = progress_lines(lambda count: f"merging: {count:,} changes of collections")
+                replay = replayed(
+                    backup, chosen.changes, chosen.at_ms, buckets, prefix, progress, skip, complain, merging
+                )
                 backup = stack.enter_context(replay)
         yield backup
 
