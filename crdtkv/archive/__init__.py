@@ -6,6 +6,7 @@ A delta stands for such an entry if its basis is there.
 - `ledger`: what an archive has, and what it lacks.
 - `accounting`: keeps the ledger, by comparing the messages with the nodes' reports.
 - `excerpts`, `schedule`: what is stored of the ledger, and when.
+- `audit`: the order of the search for lost segments.
 - `spans`: the times that a ledger and a backup can recover.
 - `messages`: the entries in a message.
 

@@ -15,8 +15,9 @@ from functools import partial, reduce
 from operator import or_
 
 from crdtkv.archive.accounting import SKEW_MS, Arrived, Change, Report, Round
+from crdtkv.archive.audit import Audit
 from crdtkv.archive.identity import Identity
-from crdtkv.archive.ledger import Ledger, Position
+from crdtkv.archive.ledger import Ledger, Position, Series
 from crdtkv.archive.schedule import IDLE_MS, Schedule
 from crdtkv.archive.spans import Base, awaited_at, is_current, spans_of
 from crdtkv.backup.archive_layout import WANTED
@@ -43,7 +44,7 @@ from crdtkv.wire.client_messages import BackupRequest
 
 ROUND_S = 2.0
 ANSWER_S = 2.0
-#: How often a busy archiver lists the backups while one of them is current, and how often any checks a series.
+#: How often a busy archiver lists the backups while one of them is current.
 LIST_EVERY_S = 60.0
 #: The pause between two backups after losses grows, so that a recurring fault does not fill the destination.
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 5.0, 3600.0
@@ -79,8 +80,7 @@ class Archiver:
         self._clients: dict[str, Client] = {}
         self._listed: dict[str, Stored] = {}
         self._manifests: list[Manifest] = []
-        self._checked_series = 0
-        self._check_at_s = 0.0
+        self._audit = Audit()
         self._asked_at_s: dict[str, float] = {}
         self._list_at_s = self._back_up_at_s = self._pause_s = 0.0
         self._backup: asyncio.Task[None] | None = None
@@ -307,8 +307,9 @@ class Archiver:
         if this.reports:
             await asyncio.to_thread(self._reject_future)
         await asyncio.to_thread(self._store, changes, self._now_ms())
-        if time.monotonic() >= self._check_at_s:
-            await asyncio.to_thread(self._check_a_series)
+        backed_up_ms = max([base.from_ms for base in self._bases], default=0)
+        if series := self._audit.next_series(ledger, backed_up_ms, time.monotonic()):
+            await asyncio.to_thread(self._check, series)
         self._tell("loss", this.causes, "the archive has a gap until the next backup: {}")
         skewed = [node for node, one in reports.items() if one.now_ms and node not in this.reports]
         self._tell("clocks", skewed, "the time of {} has gone back, or differs from that of other nodes: correct it")
@@ -387,15 +388,12 @@ class Archiver:
             self._writer.append(ledger, changes)
             self._schedule.stored(ledger, bool(changes))
 
-    def _check_a_series(self) -> None:
-        """Look for lost segments in the next older series, so that a backup follows and `backup list` knows."""
-        self._check_at_s, ledger = time.monotonic() + LIST_EVERY_S, self._ledger
-        if filled := [one for one in ledger.series if one.segments and one.format > 1]:
-            series = ([one for one in filled if one.number < self._checked_series] or filled)[-1]
-            self._checked_series, before = series.number, ledger.losses
-            if (lost := self._archive.check(ledger, series)) and ledger.losses != before:
-                self._writer.summarize_next()
-                self._note(f"the archive has a gap until the next backup: {lost[0]} is missing or truncated")
+    def _check(self, series: Series) -> None:
+        """Look for lost segments, so that a backup follows and `backup list` knows."""
+        before = self._ledger.losses
+        if (lost := self._archive.check(self._ledger, series)) and self._ledger.losses != before:
+            self._writer.summarize_next()
+            self._note(f"the archive has a gap until the next backup: {lost[0]} is missing or truncated")
 
     def _reject_future(self) -> None:
         """Undo what was dated by clocks that have since been corrected."""
