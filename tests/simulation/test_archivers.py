@@ -8,6 +8,7 @@ import pytest
 from crdtkv.backup.backup_files import NodeBackup
 from crdtkv.backup.destination import Directory
 from crdtkv.errors import BusError, InvalidRequest, StorageError
+from crdtkv.node.geo_replication.archive_feed import LAGGING_S
 
 from .recovery.machine import Machine
 from .recovery.oracle import iso, window_at
@@ -118,7 +119,7 @@ def test_a_delta_without_its_basis_is_refused_or_listed(monkeypatch):
     def scene(story):
         members, run = story.applications.clients["eu"].bucket("orders").set("large"), story.machine.run
         story.machine.wait(members.add(*range(100)))
-        story.machine.sleep(4)
+        story.machine.sleep(LAGGING_S + 1)  # or the next change would go whole
         story.oracle.must("create")
         for number in range(5):
             story.machine.wait(members.remove(number))
