@@ -69,11 +69,11 @@ def test_bursts_of_adds_are_combined_and_their_set_is_paced():
 
 @pytest.mark.long
 @pytest.mark.parametrize("switches", [(), ("archive",)])
-def test_a_set_travels_in_deltas_unless_it_is_archived(switches):
+def test_a_set_travels_in_deltas_also_if_it_is_archived(switches):
     adds = [grow(10 + number, number) for number in range(8)]
     verdict = run_plan(mixed(switches, *adds, datacenters=2, nodes=1, whole_entry_bytes=0))
     assert verdict.failure is None
-    assert bool(verdict.coverage.counts["geo_published_deltas"]) == (not switches)
+    assert verdict.coverage.counts["geo_published_deltas"]
 
 
 @pytest.mark.long

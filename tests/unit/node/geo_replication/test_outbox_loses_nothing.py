@@ -25,6 +25,7 @@ class World:
         self.rows_max = rows_max
         self.store = MemoryStore()
         self.now = 0.0
+        self.behind_since = dict.fromkeys(PEERS, 1.0)
         self.version = 0
         self.streams: dict[str, list[Message]] = {peer: [] for peer in PEERS}
         self.confirmations: list[tuple[str, list[int]]] = []
@@ -43,7 +44,12 @@ class World:
         self.check_that_nothing_is_forgotten()
         for peer in PEERS:
             ages = [self.now - row.recorded_at for row in self.outbox._rows.values() if peer in row.waiting_for]
-            assert self.outbox.lag(peer, self.now) == (len(ages), max(ages, default=0.0))
+            if not ages or act == "crash":
+                self.behind_since[peer] = self.now + (not ages)
+            count, lag_s = self.outbox.lag(peer, self.now)
+            assert count == len(ages)
+            # A row may have replaced older ones, but none from before the data center last had everything.
+            assert max(ages, default=0.0) <= lag_s <= max(0.0, self.now - self.behind_since[peer])
 
     def check_that_nothing_is_forgotten(self) -> None:
         """Whatever a data center does not know has its row in the store, or that data center is marked."""
