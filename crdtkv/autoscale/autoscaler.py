@@ -100,9 +100,10 @@ class Autoscaler:
         spare, last = self._spare_in(config, nodes), sorted(members, key=lambda node: node.spare)[-1].name
         join = leave = None
         if spare is not None:
-            join = await self._planned(Change("join", spare.name, {spare.name: spare.weight}, ring_node(spare)), nodes)
+            change = Change("join", spare.name, {spare.name: spare.weight}, ring_node(spare))
+            join = await CheckedChange.planned(self._client, change, nodes)
         if len(in_ring) > 1:
-            leave = await self._planned(_Drain("leave", weights={last: 0.0}), nodes)
+            leave = await CheckedChange.planned(self._client, _Drain("leave", weights={last: 0.0}), nodes)
         step, reason = self._policy.decide(
             time.monotonic(),
             fmean(one.cpu for one in use.values()),
@@ -141,9 +142,6 @@ class Autoscaler:
         taken |= {name for name, at_s in self._failed_s.items() if time.monotonic() < at_s + STALLED_S}
         spares = [node for node in config.nodes if node.name not in taken]
         return min(spares, key=lambda node: node.name in self._leaving, default=None)
-
-    async def _planned(self, change: Change, nodes: Nodes) -> CheckedChange:
-        return CheckedChange(self._client, change, await change.planned(self._client), nodes)
 
     async def _join(self, name: str, join: CheckedChange, reason: str) -> None:
         try:

@@ -31,9 +31,8 @@ class CheckedChange:
         self.move = move_to(wanted, nodes)
 
     @classmethod
-    async def planned(cls, client: Client, change: Change) -> "CheckedChange":
+    async def planned(cls, client: Client, change: Change, nodes: Nodes) -> "CheckedChange":
         """Work out a change without making it. Raises `InvalidRequest` if it is invalid."""
-        nodes = parsed(await client.status())
         return cls(client, change, await change.planned(client), nodes)
 
     def check(self) -> None:

@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from crdtkv.admin.node_status import Nodes, NodeStatus
+from crdtkv.config.memory import MIB
 from crdtkv.ring.changes import ring_after
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
 from crdtkv.storage.blob_policy import COLLECTED_SHARE
 
-MIB = 1 << 20
 #: About what one core copies (`python benchmarks ceilings`). Beside clients, nodes pause half of the time.
 KEYS_PER_S, BESIDE_CLIENTS = 10_000, 2
 

@@ -54,7 +54,7 @@ def with_delta(lives: list[Life], basis: CausalContext, delta: bytes) -> list[Li
     own = [life for life in lives if _share_a_node(life.entry.context, basis)]
     if not own or not reduce(CausalContext.merge, [life.entry.context for life in own]).descends(basis):
         return None
-    others = [life for life in lives if not any(life is one for one in own)]
+    others = [life for life in lives if not _share_a_node(life.entry.context, basis)]
     return with_version(others, Life(_merged(own).merge(Entry.from_bytes(delta)), min(one.horizon_ms for one in own)))
 
 

@@ -16,7 +16,7 @@ from crdtkv.ring.topology import RingNode, Topology
 _LOOK_EVERY_S = 0.5
 #: How long all nodes may take to follow the first document of a change.
 _BEGUN_WITHIN_S = 30.0
-#: A change that has shown progress, and then none for this long without being complete, was aborted.
+#: A change that has begun, and then is in no node's topology for this long, was aborted.
 _ABORTED_AFTER_S = 10.0
 #: A data center that is behind by this much holds up the cleanup after a change.
 _BEHIND_S = 10.0
@@ -102,8 +102,8 @@ async def completed(
         if nodes and all(change.is_followed(node["ring"]) and _is_settled(node) for node in nodes):
             say(f"done after {now_s - began_s:.1f} s")
             return True
-        if moved != _moved(nodes):
-            moved, moved_s = _moved(nodes), now_s
+        if (figures := _moved(nodes)) != moved:
+            moved, moved_s = figures, now_s
         if is_known and (now_s - began_s >= wait or now_s - moved_s >= stalled_s):
             return False
         await asyncio.sleep(_LOOK_EVERY_S)

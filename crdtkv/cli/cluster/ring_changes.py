@@ -12,14 +12,16 @@ from typing import Annotated
 import typer
 
 from crdtkv.admin.findings import answering
+from crdtkv.admin.node_status import parsed
 from crdtkv.autoscale.checked_change import CheckedChange, NoRoom
-from crdtkv.autoscale.moves import MIB, room_of
+from crdtkv.autoscale.moves import room_of
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Wait
 from crdtkv.cli.output import EXIT_NO, complain, say, table
 from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.client import Client
 from crdtkv.client.ring_change import Change, ring_node
 from crdtkv.config.loader import load
+from crdtkv.config.memory import MIB
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InvalidRequest
 from crdtkv.operations.survey import ask_everybody
@@ -108,7 +110,7 @@ async def carry_out(
     client: Client, change: Change, dry_run: bool, wait: float, force: bool, max_mib_per_s: float
 ) -> bool:
     """Print what moves, and make the change; return whether all nodes have completed it."""
-    planned = await CheckedChange.planned(client, change)
+    planned = await CheckedChange.planned(client, change, parsed(await client.status()))
     _show_plan(client.topology, planned.wanted)
     _show_data(planned, max_mib_per_s)
     try:
