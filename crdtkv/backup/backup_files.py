@@ -146,6 +146,11 @@ class NodeBackup:
         is_dropped = bucket_in(storage_key) in self._dropped(generations)
         return None if is_dropped else self._entries.get(rows.data_row(storage_key))
 
+    def has(self, storage_key: bytes) -> bool:
+        """Return whether there is an entry or a hint of a key."""
+        is_stored = self._store.get(rows.data_row(storage_key)) is not None
+        return is_stored or bool(self._store.scan(*rows.hints_of(storage_key), 1))
+
     def _dropped(self, generations: Mapping[str, int]) -> set[bytes]:
         emptied = emptied_in(self._store)
         return {name.encode() for name, generation in generations.items() if emptied.get(name, [0])[0] < generation}

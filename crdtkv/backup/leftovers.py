@@ -31,15 +31,23 @@ async def leftovers_in(
     """Yield such keys in the buckets of `horizons_ms`, whose entries in the backup are `saved`."""
     with temporary_index() as index:
         for bucket in sorted(horizons_ms.keys() & placements.keys()):
-            for datacenter in filter(placements[bucket].includes, clients):
-                async for identity, entry in _entries_in(clients[datacenter], bucket, prefix):
-                    if _may_be_from_before(entry, horizons_ms[bucket]):
-                        index.note(identity, is_saved=False)
+            async for identity, entry in stored_in(clients, bucket, placements[bucket], prefix):
+                if _may_be_from_before(entry, horizons_ms[bucket]):
+                    index.note(identity, is_saved=False)
         for identity, entry in saved:
             if not has_ended(entry):
                 index.note(identity, is_saved=True)
         for key in index.unsaved():
             yield key
+
+
+async def stored_in(
+    clients: Mapping[str, Client], bucket: str, placement: Placement, prefix: bytes
+) -> AsyncIterator[tuple[bytes, Entry]]:
+    """Yield the identities and entries of a bucket with a key prefix, in one data center after another."""
+    for datacenter in filter(placement.includes, clients):
+        async for found in _entries_in(clients[datacenter], bucket, prefix):
+            yield found
 
 
 def _may_be_from_before(entry: Entry, horizon_ms: int) -> bool:

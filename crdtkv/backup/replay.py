@@ -1,24 +1,27 @@
 """`Replayed`: a backup with the changes up to a time, which reads like a backup of that time.
 
-The changes are first merged by key (`merged_changes`), and then read like the copy of one more node.
+The changes are first merged by key (`merged_changes`), and then read like the copy of one more node. If ended keys
+come to take most of that space, the merge begins again without them (`needed_keys`).
 """
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from functools import cache
 
 from crdtkv.archive.ledger import BucketState
 from crdtkv.archive.messages import Archived, entries_in
+from crdtkv.backup import needed_keys
 from crdtkv.backup.backup_files import Backup
 from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.key_lives import Life
 from crdtkv.backup.merged_changes import LIVES, MergedChanges, lives_in
+from crdtkv.backup.needed_keys import Held, NeededKeys
 from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.repository import Skip
 from crdtkv.backup.scratch_rows import ScratchRows, scratch_rows
 from crdtkv.backup.times import shown_time
 from crdtkv.causality.context import CausalContext
-from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
 from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.errors import ConfigError
@@ -103,37 +106,86 @@ def replayed(
     skip: Skip | None,
     tell: Callable[[str], None] = lambda _: None,
     merging: Callable[[int], None] = lambda _: None,
+    held: Held = lambda _: None,
 ) -> Iterator[Replayed]:
     """Yield the data at a time, for a prefix in some buckets (all). `progress` and `skip` are for `Archive.changes`.
 
     `tell` gets a line for each key that lacks some deltas, because their basis is missing; `merging` counts the others.
+    Keys that have ended may be left out, unless the backup has them or they are `held`.
 
     Raises:
         ConfigError: there is no `skip`, and such a delta is too old for its basis to have been on its way.
     """
-    with scratch_rows() as store:
-        data = Replayed(*backup)
-        data.at_ms, data.changes, data.states = at_ms, store, source.buckets_at(at_ms)
-        generations = data.generations
-        wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
+    data = Replayed(*backup)
+    data.at_ms, data.states = at_ms, source.buckets_at(at_ms)
+    generations, over_at = data.generations, from_wall_ms(at_ms - RESOLUTION_MS)
+    wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
+    skip = skip and cache(skip)  # each pass meets the same damage
+
+    def changes() -> Generator[tuple[Archived, int], None, None]:
+        for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
+            for one in entries_in(payload, wanted):
+                if one.identity.split(b"\0", 2)[2].startswith(prefix) and not _leaves_no_trace(one, at_ms):
+                    yield one, sent_ms
+
+    def merge(store: ScratchRows, some: Iterable[tuple[Archived, int]]) -> None:
         with scratch_rows() as waiting:
-            changes = MergedChanges(store, waiting, _versions_in(data), merging)
-            for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
-                for one in entries_in(payload, wanted):
-                    if one.identity.split(b"\0", 2)[2].startswith(prefix) and not _leaves_no_trace(one, at_ms):
-                        changes.add(one, sent_ms)
-            for identity, sent_ms in changes.finish(source.base.ended_ms):
-                problem = (
-                    f"{parse_identity(identity)!r}: its changes from {shown_time(sent_ms)} on build on one that the "
-                    "archive lacks"
-                )
-                if skip is None and sent_ms < at_ms - RESOLUTION_MS:
-                    raise ConfigError(
-                        f"the archive has a gap in {problem}. Pass an earlier time or a later backup; "
-                        "--allow-incomplete recovers the rest, and lists such keys"
-                    )
-                tell(f"stale: {problem}")
+            merged = MergedChanges(store, waiting, _versions_in(data), merging)
+            for one, sent_ms in some:
+                merged.add(one, sent_ms)
+            for identity, sent_ms in merged.finish(source.base.ended_ms):
+                tell(_stale(identity, sent_ms, skip is not None or sent_ms >= at_ms - RESOLUTION_MS))
+
+    with scratch_rows() as data.changes:
+        try:
+            with contextlib.closing(changes()) as first:
+                merge(data.changes, _while_mostly_live(first, data.changes, over_at))
+        except _MostlyOver:
+            pass
+        else:
+            yield data
+            return
+    tell("most of the changed keys have ended, so the archive is read twice to leave them out")
+    with scratch_rows() as data.changes:
+        with scratch_rows() as surveyed:
+            needed = NeededKeys(surveyed, over_at, lambda key: any(node.has(key) for node in data.nodes))
+            for one, _ in changes():
+                needed.survey(one)
+            held(needed.keep)
+            merge(data.changes, (change for change in changes() if change[0].identity in needed))
         yield data
+
+
+class _MostlyOver(Exception):
+    """Ends a merge whose temporary space would follow the history, and not the data."""
+
+
+def _while_mostly_live(
+    changes: Iterable[tuple[Archived, int]], merged: ScratchRows, at: HybridTimestamp
+) -> Iterator[tuple[Archived, int]]:
+    """Yield changes, and look at the `merged` ones whenever they have grown by a quarter. Raises `_MostlyOver`."""
+    size, added = needed_keys.UNSURVEYED_BYTES, 0
+    for change in changes:
+        yield change
+        added += len(change[0].identity) + len(change[0].entry)
+        if added > size // 16:
+            added = 0
+            if merged.size > size:
+                if needed_keys.is_mostly_over(merged, at):
+                    raise _MostlyOver
+                size = merged.size * 5 // 4
+
+
+def _stale(identity: bytes, sent_ms: int, is_allowed: bool) -> str:
+    """Return the line for a key with a gap. Raises `ConfigError` unless that `is_allowed`."""
+    key = parse_identity(identity)
+    problem = f"{key!r}: its changes from {shown_time(sent_ms)} on build on one that the archive lacks"
+    if not is_allowed:
+        raise ConfigError(
+            f"the archive has a gap in {problem}. Pass an earlier time or a later backup; "
+            "--allow-incomplete recovers the rest, and lists such keys"
+        )
+    return f"stale: {problem}"
 
 
 def _versions_in(data: Backup) -> Callable[[bytes], list[Life]]:

@@ -21,6 +21,12 @@ class ScratchRows:
             "CREATE TABLE scratch (key PRIMARY KEY, value)"
         )
 
+    @property
+    def size(self) -> int:
+        """The bytes of the file, which never shrinks."""
+        found = self._database.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
+        return int(found.fetchone()[0])
+
     def get(self, key: bytes) -> bytes | None:
         """Return a value, None if there is none."""
         found = self._database.execute("SELECT value FROM scratch WHERE key = ?", (key,)).fetchone()

@@ -2,7 +2,7 @@
 
 import contextlib
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from crdtkv.backup.undo_content import Place, content_at
 from crdtkv.backup.undo_rules import History, is_deleted_again
@@ -39,6 +39,11 @@ class Index:
             f"ON CONFLICT (key) DO UPDATE SET e{position} = nullif(excluded.e{position}, e0)",
             ((storage_key_of(identity), entry.to_bytes()) for identity, entry in entries),
         )
+
+    def tell_keys(self, tell: Callable[[bytes], None]) -> None:
+        """Pass on the identity of each key that has an entry so far."""
+        for (stored,) in self._database.execute("SELECT key FROM history"):
+            tell(identity_in(stored))
 
     def add_later(self, entries: Iterable[tuple[bytes, bytes]]) -> None:
         """Find `History.rewritten` and `later` in the identities and entries of all changes after the window."""

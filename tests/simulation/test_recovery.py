@@ -10,6 +10,7 @@ import pytest
 from crdtkv.archive.identity import Identity
 from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, timelines, undeleting
 from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.needed_keys import NeededKeys
 from crdtkv.backup.selection import Selection
 from crdtkv.server.backups import Backups
 from tests.randomness import IS_NIGHT
@@ -63,6 +64,14 @@ def latest_omits_the_backlog_of_a_lost_datacenter():
     return replaced(selection, "emptied_in", lambda *_: ())
 
 
+def replay_omits_deletes_that_the_cluster_needs():
+    return replaced(NeededKeys, "keep", lambda *_: None)
+
+
+def replay_omits_deletes_that_the_backup_needs():
+    return replaced(backup_files.NodeBackup, "has", lambda *_: False)
+
+
 def undo_writes_nothing():
     return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
 
@@ -79,6 +88,8 @@ BUGS = {
     restore_omits_deletes: (["snapshots"], "snapshots, then restore"),
     latest_follows_an_unnoticed_rollback: (["snapshots"], "snapshots, then restore"),
     latest_omits_the_backlog_of_a_lost_datacenter: (["lost_datacenter"], "restore of a backlog"),
+    replay_omits_deletes_that_the_cluster_needs: (["snapshots"], "snapshots, then restore"),
+    replay_omits_deletes_that_the_backup_needs: (["night"], ("export", "restore", "undelete", "snapshots")),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
 }
 

@@ -14,6 +14,7 @@ from crdtkv.archive.ledger import Ledger
 from crdtkv.archive.schedule import IDLE_MS
 from crdtkv.backup.archive_layout import WANTED, Layout
 from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.needed_keys import Held
 from crdtkv.backup.recovery import recoverable_at
 from crdtkv.backup.repository import LATEST, Repository, is_repository, repository_at
 from crdtkv.backup.selection import Purpose, Selected, Selection
@@ -61,10 +62,12 @@ def opened(
     buckets: Collection[str] = (),
     purpose: Purpose = Purpose(),
     prefix: bytes = b"",
+    held: Held = lambda _: None,
 ) -> Iterator["Backup"]:
     """Open the backup at one destination, or in directories of copies.
 
     With `at`, it has the data of that time, but only for the keys of some `buckets` (all) that have a `prefix`.
+    Of the keys that have ended by then, only those that are `held` are sure to have their tombstones.
     """
     require("server")
     from crdtkv.backup.backup_files import backup_in
@@ -99,7 +102,7 @@ def opened(
             with transfer_progress("replaying") as progress:
                 merging = progress_lines(lambda count: f"merging: {count:,} changes of collections")
                 replay = replayed(
-                    backup, chosen.changes, chosen.at_ms, buckets, prefix, progress, skip, complain, merging
+                    backup, chosen.changes, chosen.at_ms, buckets, prefix, progress, skip, complain, merging, held
                 )
                 backup = stack.enter_context(replay)
         yield backup

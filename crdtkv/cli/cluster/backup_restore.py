@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -13,7 +14,7 @@ import typer
 from crdtkv.admin.findings import answering
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
-from crdtkv.backup.leftovers import leftovers_in
+from crdtkv.backup.leftovers import leftovers_in, stored_in
 from crdtkv.backup.listed_keys import ListedKeys
 from crdtkv.backup.outdated import Outdated, horizon_in, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
@@ -25,7 +26,7 @@ from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_times import At
-from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
+from crdtkv.cli.data.progress import exit_on_failures, progress_bar, progress_lines, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say
 from crdtkv.cli.session import cluster_of
@@ -90,7 +91,8 @@ def restore(
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
     purpose = _run(cluster, datacenters, _rebuilding)
-    data = opened(places, name, cache, allow_incomplete, at, selected, purpose, os.fsencode(prefix))
+    held = partial(_tell_held, cluster, datacenters, selected, os.fsencode(prefix))
+    data = opened(places, name, cache, allow_incomplete, at, selected, purpose, os.fsencode(prefix), held)
     with cluster_time.following(clock), data as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
         find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
@@ -220,6 +222,23 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
 
 async def _rebuilding(clients: dict[str, Client]) -> Purpose:
     return Purpose(Identity.of(client.topology for client in clients.values()), rebuilds=True)
+
+
+def _tell_held(
+    cluster: ClusterConfig, datacenters: list[str], selected: list[str], prefix: bytes, tell: Callable[[bytes], None]
+) -> None:
+    """Pass on the keys that the cluster shows. It may be behind their deletes, as after disk snapshots."""
+    placements = with_live_buckets(cluster, datacenters[0]).placements
+    scanned, counts = progress_lines(lambda count: f"scanning the cluster: {count:,} keys"), itertools.count(1)
+
+    async def scan(clients: dict[str, Client]) -> None:
+        for bucket in sorted(placements.keys() & (selected or placements)):
+            async for identity, entry in stored_in(clients, bucket, placements[bucket], prefix):
+                scanned(next(counts))
+                if not entry.is_tombstone:
+                    tell(identity)
+
+    _run(cluster, datacenters, scan)
 
 
 async def _outdated(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_confined
+from crdtkv.backup.needed_keys import Held
 from crdtkv.backup.repository import LATEST, repository_at
 from crdtkv.backup.selection import Purpose, Selection
 from crdtkv.backup.times import shown_time
@@ -82,17 +83,19 @@ class Source:
             complain(f"the period is --at {shown_time(start_ms)} --until {shown_time(end_ms)}")
             yield "the changes of that period", lambda work: work.revert(index.changed(), end_ms / 1000)
 
-    def _opened(self, cache: Path | None, at: str | None) -> contextlib.AbstractContextManager["Backup"]:
+    def _opened(
+        self, cache: Path | None, at: str | None, held: Held = lambda _: None
+    ) -> contextlib.AbstractContextManager["Backup"]:
         purpose = Purpose(self.identity)
         return opened(
-            self.places, self.name, cache, self.allow_incomplete, at, [self.bucket.name], purpose, self.prefix
+            self.places, self.name, cache, self.allow_incomplete, at, [self.bucket.name], purpose, self.prefix, held
         )
 
     def _load(self, index: Index, cache: Path, position: int, at_ms: int | None) -> int:
         if at_ms is not None:
             time.sleep(max(0, (at_ms + 1) / 1000 - cluster_time.now_s()))
         at = LATEST if at_ms is None else shown_time(at_ms)
-        with self._opened(cache, at) as data:
+        with self._opened(cache, at, index.tell_keys) as data:
             if not position or self.bucket.name in data.buckets:  # otherwise it was dropped
                 self._check(data, removes=True)
                 index.add(position, data.read([self.bucket.name], self.prefix, with_tombstones=True))

@@ -5,8 +5,10 @@ import traceback
 from collections import Counter
 from typing import NamedTuple
 
+from crdtkv.backup import needed_keys
 from crdtkv.sim.runs.runner import _rare_garbage_collections
 from crdtkv.sim.world.stored import InvariantViolated
+from tests.simulation.planting import replaced, together
 
 from .machine import Machine
 from .scenes import Story
@@ -28,7 +30,7 @@ def run_story(seed, write=None, scenes=None):
     """Run a seed; `write` gets the lines of its log, and the names of `scenes` replace those that it draws."""
     machine = Machine(seed, write)
     story, invariant, failure = Story(seed, machine), "", None
-    with story.sites.reachable(), machine.running(), _rare_garbage_collections():
+    with story.sites.reachable(), machine.running(), _surveying(seed), _rare_garbage_collections():
         try:
             story.play(scenes)
         except InvariantViolated as violated:
@@ -37,3 +39,9 @@ def run_story(seed, write=None, scenes=None):
             invariant, failure = type(error).__name__, "\n  ".join(traceback.format_exc().splitlines()[-14:])
     counts = story.oracle.counts + Counter(hours=round(machine.scheduler.now / 3600))
     return Verdict(seed, invariant, failure, counts, hashlib.sha256("\n".join(machine.log).encode()).hexdigest())
+
+
+def _surveying(seed):
+    """Let odd seeds leave ended keys out of every replay, as otherwise only a long history does."""
+    always = replaced(needed_keys, "UNSURVEYED_BYTES", 0), replaced(needed_keys, "is_mostly_over", lambda *_: True)
+    return together(*always[: 2 * (seed % 2)])
