@@ -11,7 +11,7 @@ import tempfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
+from itertools import compress, islice
 
 import cbor2
 
@@ -102,9 +102,17 @@ class Archive:
             if at_ms < floor_ms or (may_lower and at_ms > floor_ms):
                 self.destination.delete(self.layout.time(FLOOR, at_ms))
 
-    def check(self, ledger: Ledger, series: Series) -> list[str]:
-        """Enter the segments of a series that a listing shows to be lost into its ledger; return their keys."""
-        lost = [one for one in self._segments(series) if one.is_lost]
+    def check(self, ledger: Ledger, series: Series, reads: Callable[[Segment], bool] = lambda _: False) -> list[str]:
+        """Enter the lost segments of a series into its ledger; return their keys.
+
+        A listing shows those that are missing or truncated. `reads` is asked which others to verify, the newest first.
+        """
+        segments = [*self._segments(series)]
+        lost = [one for one in segments if one.is_lost]
+        chosen = (one for one in reversed(segments) if not one.is_lost and reads(one))
+        with ThreadPoolExecutor(OBJECTS_AT_ONCE) as threads:
+            while some := [*islice(chosen, OBJECTS_AT_ONCE)]:
+                lost += compress(some, threads.map(self._is_damaged, some))
         if lost and series.last_ms < self.floor_ms(ledger):
             return []
         for one in lost:
@@ -163,6 +171,14 @@ class Archive:
         if damaged and ledger:
             _count_as_lost(ledger, series, damaged[0])
         return ledger
+
+    def _is_damaged(self, segment: Segment) -> bool:
+        try:
+            with self._parsing(segment.name), spool() as content:
+                unpack(self.destination.chunks(segment.name), content)
+                return not content.read(1)
+        except _UNUSABLE:
+            return True
 
     def _excerpt_in(self, key: str) -> str:
         with self._parsing(key):

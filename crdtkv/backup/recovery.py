@@ -1,5 +1,6 @@
 """`Recoverable`: what the archives at a destination can recover, and which archive and backup serve a time."""
 
+import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
@@ -12,12 +13,15 @@ from crdtkv.backup.archive_objects import Archive, bases_of, ledgers_at
 from crdtkv.backup.destination import Destination
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.repository import Skip
+from crdtkv.backup.series_index import Segment
 from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError
 from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 #: How many of the newest segments `checked_at` looks for; the archiver checks the older ones.
 CHECKED_SEGMENTS = 10_000
+#: How many of them it reads, which takes seconds.
+READ_SEGMENTS, READ_BYTES = 256, 64 << 20
 
 
 class Recoverable(NamedTuple):
@@ -74,15 +78,40 @@ def recoverable_at(destination: Destination, manifests: Collection[Manifest]) ->
     return recoverable_in(ledgers_at(destination), manifests)
 
 
-def checked_at(destination: Destination, manifests: Collection[Manifest]) -> list[Recoverable]:
-    """Return the same without the times that need a recent segment which is missing or truncated."""
-    ledgers = ledgers_at(destination)
-    for archive, ledger in ledgers.items():
-        left = CHECKED_SEGMENTS
+class Reading:
+    """Chooses the segments whose checksums are verified: all, or the newest. `progress` gets the bytes read."""
+
+    def __init__(self, reads_all: bool = False, progress: Callable[[int], None] = lambda _: None) -> None:
+        self.reads_all = reads_all
+        #: The time of the latest change that was not read.
+        self.unread_ms = 0
+        self._progress = progress
+        self._segments = self._bytes = 0
+
+    def reads(self, segment: Segment) -> bool:
+        """Return whether to read the next older segment."""
+        if not self.reads_all and (self._segments >= READ_SEGMENTS or self._bytes >= READ_BYTES):
+            self.unread_ms = max(self.unread_ms, segment.last_ms)
+            return False
+        self._segments += 1
+        self._bytes += segment.size
+        self._progress(self._bytes)
+        return True
+
+
+def checked_at(
+    destination: Destination, manifests: Collection[Manifest], reading: Reading | None = None
+) -> list[Recoverable]:
+    """Return the same without the times that need a segment which is found to be missing or damaged."""
+    ledgers, reading = ledgers_at(destination), reading or Reading()
+    for archive, ledger in sorted(ledgers.items(), key=lambda one: -one[1].last_ms):
+        left = math.inf if reading.reads_all else CHECKED_SEGMENTS
         for series in reversed(ledger.series):
             if left > 0 and series.segments:
-                archive.check(ledger, series)
+                archive.check(ledger, series, reading.reads)
                 left -= max(series.segments, 250)  # a request has its cost too
+            elif series.segments:
+                reading.unread_ms = max(reading.unread_ms, series.last_ms)
     return recoverable_in(ledgers, manifests)
 
 

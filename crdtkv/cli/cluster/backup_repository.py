@@ -10,12 +10,12 @@ from crdtkv.archive.spans import obstacle_at, united
 from crdtkv.backup.destination import UnreadableObject
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.pruning import Pruning, delete
-from crdtkv.backup.recovery import Recoverable, checked_at
+from crdtkv.backup.recovery import Reading, Recoverable, checked_at
 from crdtkv.backup.repository import Repository, repository_at
 from crdtkv.backup.retention import Retention
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.uploading import Uploaded
-from crdtkv.cli.data.progress import mib, progress_bar
+from crdtkv.cli.data.progress import mib, progress_bar, progress_lines
 from crdtkv.cli.options import Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.config.buckets import values_of
@@ -98,12 +98,13 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
         raise typer.Exit(EXIT_NO)
 
 
-def show_all(repository: Repository, json_output: bool) -> None:
+def show_all(repository: Repository, json_output: bool, verifies: bool = False) -> None:
     """List the backups at a destination; then exit with code 2 if a manifest is unreadable."""
     problems: list[str] = []
     finished, recoverable = repository.finished(problems.append), []
+    reading = Reading(verifies, progress_lines(lambda size: f"verifying the archive: {mib(size)}"))
     try:
-        recoverable = checked_at(repository.destination, finished)
+        recoverable = checked_at(repository.destination, finished, reading)
     except UnreadableObject as error:
         problems.append(str(error))
     found = [{**_summary(one), "recoverable": _spans_from(one, recoverable)} for one in finished]
@@ -116,12 +117,14 @@ def show_all(repository: Repository, json_output: bool) -> None:
         _show_spans(recoverable)
     elif not problems:
         say("no backups")
+    if any(one.spans and one.base.began_ms <= reading.unread_ms for one in recoverable):
+        complain(f"the changes up to {shown_time(reading.unread_ms)} were not read: --verify checks them for damage")
     if problems:
         raise StorageError("\n".join(problems))
 
 
 def refuse_without_destination(**options: object) -> None:
-    """Raise `InvalidRequest` if one of these options of `create` was given."""
+    """Raise `InvalidRequest` if one of these options was given."""
     for name, value in options.items():
         if value is not None and value is not False:
             raise InvalidRequest(f"--{name.replace('_', '-')} requires a destination: s3://BUCKET/PREFIX or DIRECTORY/")

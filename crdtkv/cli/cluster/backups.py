@@ -122,12 +122,16 @@ def list_(
     dc: OnlyDatacenter = None,
     json_output: Json = False,
     source: From = None,
+    verify: Annotated[
+        bool, typer.Option("--verify", help="Read all of the archive, not only its end, to find damaged segments.")
+    ] = False,
 ) -> None:
     """List the backups at a destination, or on the nodes' disks."""
     source = _one_destination(place, source)
     if source is not None:
-        stored.show_all(repository_at(source), json_output)
+        stored.show_all(repository_at(source), json_output, verify)
     else:
+        stored.refuse_without_destination(verify=verify)
         _show(_with_clients(cluster_of(config), dc, lambda clients: Catalog(clients.values()).listing()), json_output)
 
 

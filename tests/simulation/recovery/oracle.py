@@ -86,11 +86,12 @@ class Oracle:
         self.applications.finish_writes()
         self.settled_s = began_s
 
-    def listed(self):
-        return [one for one in json.loads(self.must("list", "--json").output["stdout"]) if one["state"] != "unfinished"]
+    def listed(self, *options):
+        found = json.loads(self.must("list", "--json", *options).output["stdout"])
+        return [one for one in found if one["state"] != "unfinished"]
 
-    def can_recover(self, at_s):
-        return _covers(_spans_in(self.listed(), self.backups), at_s)
+    def can_recover(self, at_s, *options):
+        return _covers(_spans_in(self.listed(*options), self.backups), at_s)
 
     def export(self, bucket, source, window):
         done = self.run("export", "--bucket", bucket, "--to", EXPORT, *source)

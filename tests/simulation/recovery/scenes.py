@@ -115,7 +115,7 @@ class Story:
         self.oracle.settle()
 
     def lost_object(self):
-        """Lose or truncate an object of the archive. The times that are still listed must be served."""
+        """Lose, truncate or damage an object of the archive. The times that are still listed must be served."""
         paths = sorted(Path(PLACE).glob(self.random.choice(("archives/*.gz", "changes/2/*/*/*"))))
         if not paths:
             return
@@ -123,14 +123,17 @@ class Story:
             self.machine.cancel(self.archiver.task)
         path = self.random.choice(paths[self.random.choice((0, -3)) :])
         self.machine.note(f"{path} is lost")
-        if self.random.random() < 0.5:
+        if (chance := self.random.random()) < 0.5:
             path.unlink(missing_ok=True)
-        else:
+        elif chance < 0.75 or not path.exists():
             path.write_bytes(b"\x1f")
+        else:
+            content = path.read_bytes()
+            path.write_bytes(content[:-6] + bytes([content[-6] ^ 1]) + content[-5:])
         self._keep_archiver()
         self._work()
         for at_s in self.moments[-3:]:
-            is_offered, bucket = self.oracle.can_recover(at_s), self.random.choice(("default", "carts"))
+            is_offered, bucket = self.oracle.can_recover(at_s, "--verify"), self.random.choice(("default", "carts"))
             done = self.oracle.export(bucket, ("--at", iso(at_s)), window_at(at_s))
             if is_offered and "skips it" in done.output["stderr"]:
                 violated("archive", f"{iso(at_s)} is listed, but needs {path}")

@@ -7,12 +7,12 @@ import pytest
 
 from crdtkv.archive.accounting import Change, end_history_at
 from crdtkv.archive.ledger import BucketState, Gap, Ledger, Rollback, Series
-from crdtkv.backup import segments
+from crdtkv.backup import recovery, segments
 from crdtkv.backup.archive_objects import Archive, archives_at
 from crdtkv.backup.archive_pruning import prune
 from crdtkv.backup.archive_writer import ArchiveWriter
 from crdtkv.backup.destination import Directory
-from crdtkv.backup.recovery import checked_at, recoverable_at
+from crdtkv.backup.recovery import Reading, checked_at, recoverable_at
 from crdtkv.backup.repository import Repository
 from crdtkv.backup.selection import Purpose, Selection
 from crdtkv.errors import StorageError
@@ -61,7 +61,13 @@ def served(directory):
     return sorted(offered)
 
 
-@pytest.mark.parametrize("lose", [lambda path: path.unlink(), lambda path: path.write_bytes(b"\x1f")])
+def flip_a_bit(path):
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 4
+    path.write_bytes(content)
+
+
+@pytest.mark.parametrize("lose", [lambda path: path.unlink(), lambda path: path.write_bytes(b"\x1f"), flip_a_bit])
 def test_any_one_object_costs_at_most_the_times_from_its_changes_to_the_next_backup(tmp_path, lose):
     History(tmp_path)
     needed = dict(zip([path for path in segments_at(tmp_path) if not path.suffix], TIMES, strict=True))
@@ -70,6 +76,15 @@ def test_any_one_object_costs_at_most_the_times_from_its_changes_to_the_next_bac
         lose(path)
         assert served(tmp_path) == [one for one in TIMES if one < lost_ms or lost_ms < ms(3.55) < one], path
         path.write_bytes(content)
+
+
+def test_a_listing_says_which_changes_it_has_not_read_unless_it_verifies_all(tmp_path, monkeypatch):
+    monkeypatch.setattr(recovery, "READ_SEGMENTS", 2)
+    History(tmp_path)
+    flip_a_bit([path for path in segments_at(tmp_path) if not path.suffix][1])
+    for reading, unread_ms, is_found in ((Reading(), TIMES[-3], False), (Reading(reads_all=True), 0, True)):
+        spans = checked_at(Directory(tmp_path), BACKUPS, reading)[0].spans
+        assert (reading.unread_ms, spans[-1].last_ms < TIMES[1]) == (unread_ms, is_found)
 
 
 def test_the_segments_alone_rebuild_the_ledger(tmp_path):
