@@ -2,8 +2,7 @@
 
 Systems: crdtkv with one data center and with a second one on the same machine, Redis (`appendfsync always`, `WAIT 1`)
 with a plain and a batching client, etcd, NATS KV and Cassandra. Each has three replicas and fsyncs before it
-acknowledges. `bare` has only the messages and fsyncs of a put, in processes like crdtkv's nodes: no put of theirs can
-cost less. A system that is not installed is skipped, with the reason. One asyncio process asks them, with the load
+acknowledges. A system that is not installed is skipped, with the reason. One asyncio process asks them, with the load
 generator of `crdtkv bench`; servers and client share the machine, which limits all of them: compare the ratios.
 
 The systems take turns, several rounds. Printed: medians over the rounds, with ratios to crdtkv in the same round, and
@@ -27,7 +26,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from peers.bare import Bare
 from peers.cassandra import Cassandra
 from peers.crdtkv_cluster import Crdtkv, CrdtkvWithPeer
 from peers.etcd import Etcd
@@ -51,7 +49,6 @@ def systems_of(arguments: argparse.Namespace) -> dict[str, System]:
         "etcd": Etcd(arguments.etcd),
         "nats": NatsKv(arguments.nats_server),
         "cassandra": Cassandra(arguments.cassandra_jars, arguments.java),
-        "bare": Bare(),
     }
 
 

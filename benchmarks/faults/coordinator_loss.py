@@ -1,20 +1,24 @@
 """What clients notice when their coordinator fails, beside etcd and NATS KV when their leader fails.
 
 Closed-loop workers read and write at `LOCAL_QUORUM`, and the node that coordinates most of their writes is killed,
-paused, or black-holed. For crdtkv they put, increment and delete, and the history is checked after the node has
+paused, wiped or black-holed. For crdtkv they put, increment and delete, and the history is checked after the node has
 returned. The other systems get puts and gets through a surviving server. Their workers give an attempt one
 second, the length of etcd's election timeout, and retry until it succeeds.
+
+A wiped node is killed, and restarts with an empty directory. A write that it had acknowledged may then be on one other
+replica only, so a quorum read can be stale until the node is refilled. Such reads count as violations (`visibility`).
 
 A black hole drops every packet that the node sends. It requires root and nftables, and the benchmark then runs in a
 network namespace of its own. The fault `none` is the control: it shows how much the machine itself varies.
 
-Run: python benchmarks coordinator_loss kill pause blackhole none [--runs 20]
+Run: python benchmarks coordinator_loss kill pause wipe blackhole none [--runs 20]
 """
 
 import argparse
 import asyncio
 import gc
 import os
+import shutil
 import signal
 import statistics
 import subprocess
@@ -28,6 +32,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from cluster.one_datacenter import config_of
 from peers.etcd import Etcd
 from peers.nats_kv import NatsKv
 from peers.system import AbsentError, System, Verbs
@@ -38,7 +43,6 @@ from crdtkv.ids import node_of
 from crdtkv.loadgen.recording import Recorder
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.runtime.event_loop import new_event_loop
-from faults.node_failure import configuration
 
 BEFORE_S, AFTER_S, TIMEOUT_S = 1.5, 1.0, 5.0
 #: The others need time for an election and for their timeouts.
@@ -108,13 +112,15 @@ async def struck(fault: str, cluster: LocalCluster, node: str, group: int | None
     if fault == "blackhole":
         await asyncio.to_thread(subprocess.run, ["nft", rule], check=True)
     elif fault != "none":
-        cluster.nodes[node].send_signal(signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
+        cluster.nodes[node].send_signal(signal.SIGSTOP if fault == "pause" else signal.SIGKILL)
     yield
     if fault == "blackhole":
         await asyncio.to_thread(subprocess.run, ["nft", "delete table inet hole"], check=True)
     elif fault == "pause":
         cluster.nodes[node].send_signal(signal.SIGCONT)
-    elif fault == "kill":
+    elif fault != "none":
+        if fault == "wipe":
+            await asyncio.to_thread(shutil.rmtree, cluster.directory / node)
         with in_group(group):
             await cluster.start_node(node, ready=False)
     await cluster.ready(node)
@@ -181,7 +187,7 @@ async def read_everything(load: Recorder) -> None:
 async def measure_crdtkv(directory: Path, options: argparse.Namespace) -> dict[tuple[str, str], list[Result]]:
     """Run all faults on one cluster."""
     results: dict[tuple[str, str], list[Result]] = {}
-    async with LocalCluster(configuration(1), directory) as cluster:
+    async with LocalCluster(config_of(1, 3), directory) as cluster:
         names = sorted(cluster.nodes) if "blackhole" in options.faults else []
         groups = {name: FIRST_GROUP + position for position, name in enumerate(names)}
         for name, group in groups.items():
@@ -266,7 +272,7 @@ def print_table(results: dict[tuple[str, str], list[Result]]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("faults", nargs="+", choices=("kill", "pause", "blackhole", "none"))
+    parser.add_argument("faults", nargs="+", choices=("kill", "pause", "wipe", "blackhole", "none"))
     parser.add_argument("--runs", type=int, default=3, help="of each fault")
     parser.add_argument("--peer-runs", type=int, help="of each fault, for etcd and NATS KV; by default --runs")
     parser.add_argument("--workers", type=int, default=64)
