@@ -14,23 +14,26 @@ import cProfile
 import pstats
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from random import Random
-from typing import Any
-from unittest.mock import patch
 
 import crdtkv
 from crdtkv.causality.context import EMPTY
 from crdtkv.client.client import Client
 from crdtkv.client.core.client_core import ClientCore
-from crdtkv.client.core.effects import Effects
+from crdtkv.client.core.connecting import Connect
+from crdtkv.client.core.effects import Dial, Effects
 from crdtkv.client.core.events import LinkUp, TopologySeen
+from crdtkv.client.core.failover import Failover
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import Mutation, Write
+from crdtkv.client.host import ClientHost
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register
 from crdtkv.ids import identity_of
 from crdtkv.ring.topology import RingNode, Topology
+from crdtkv.runtime.clock import monotonic_s
 from crdtkv.wire.client_messages import (
     EntriesReply,
     GetRequest,
@@ -39,12 +42,14 @@ from crdtkv.wire.client_messages import (
     TopologyReply,
     TopologyRequest,
 )
-from crdtkv.wire.codec import Frame
 from crdtkv.wire.messages import Hello, Message
 from micro.function_calls import Calls
 
 NODES = ("eu-1", "eu-2", "eu-3")
-RING = Topology("shop", "eu", 1, 256, 3, tuple(RingNode(name, name, 1, "z", 1.0, "0" * 16) for name in NODES))
+LOOPBACK = "127.0.0.1"
+RING_NODES = tuple(RingNode(name, LOOPBACK, port, "z", 1.0, "0" * 16) for port, name in enumerate(NODES, 1))
+RING = Topology("shop", "eu", 1, 256, 3, RING_NODES)
+TIMEOUT_S = 5.0
 ENTRY = Entry(Register(), EMPTY).to_bytes()
 KEYS = 2000
 VALUE = b"x" * 100
@@ -100,14 +105,18 @@ class Core:
             assert ended
 
 
-class AnsweringLink:
-    """A link of which the other side answers at once (`links.Link`, as far as clients use it)."""
+class AnsweringConnection:
+    """A `NodeConnection` whose node answers in the next iteration of the event loop."""
 
-    def __init__(self, user: Any, node: str) -> None:
-        self._user = user
+    def __init__(self, host: ClientHost, dial: Dial) -> None:
+        self._host = host
+        self._dial = dial
         self._requests: list[Message] = []
-        self.hello = Hello("shop", "eu", "node", node)
-        self.clock_ahead_s = 0.0
+
+    def start(self) -> None:
+        """Report the link as open."""
+        hello = Hello("shop", "eu", "node", self._dial.node or NODES[0])
+        asyncio.get_running_loop().call_soon(self._host.step, [LinkUp(self._dial.link, hello)])
 
     def send(self, messages: list[Message]) -> None:
         """Take requests."""
@@ -115,30 +124,36 @@ class AnsweringLink:
             asyncio.get_running_loop().call_soon(self._answer)
         self._requests += messages
 
-    def close(self, reason: str) -> None:
-        """End."""
+    def drop(self, reason: str) -> None:
+        """Stay open."""
+
+    async def close(self) -> None:
+        """Do nothing: there is no socket."""
+
+    def abandon(self) -> None:
+        """Do nothing: there is no socket."""
 
     def _answer(self) -> None:
         requests, self._requests = self._requests, []
-        self._user.frame(self, Frame(1, answers_to(requests), 0))
+        self._host.carry_out(self._host.core.received(self._dial.link, 1, answers_to(requests), 0.0, monotonic_s()))
 
 
-class AnsweringDialer:
-    """Makes such a link (`links.Dialer`)."""
+class AnsweringNetwork:
+    """A `Network` of such connections."""
 
-    def __init__(self, make_link: Any, host: str, port: int, certificates: Any = None) -> None:
-        self._user = make_link.__self__
-        self._link = AnsweringLink(self._user, host)
+    def connection(self, host: ClientHost, dial: Dial) -> AnsweringConnection:
+        """Return the link to an address."""
+        return AnsweringConnection(host, dial)
 
-    def start(self) -> None:
-        """Connect."""
-        asyncio.get_running_loop().call_soon(self._user.greeted, self._link, self._link.hello)
+    def close(self) -> None:
+        """Do nothing: there is no socket."""
 
-    def lost(self) -> None:
-        """Stay."""
 
-    async def stop(self) -> None:
-        """Stop."""
+async def connected() -> Client:
+    """Return a client on an `AnsweringNetwork`."""
+    host = ClientHost(Hello("", "", "client", "benchmark"), network=AnsweringNetwork())
+    await host.run(Connect([(LOOPBACK, 1)], Failover(), TIMEOUT_S))
+    return Client(host, None, TIMEOUT_S)
 
 
 async def work(kv: Client, kind: str, operations: int, workers: int) -> None:
@@ -180,24 +195,17 @@ async def main() -> None:
     parser.add_argument("--profile", action="store_true")
     arguments = parser.parse_args()
     core = Core()
-    with patch("crdtkv.client.connection.Dialer", AnsweringDialer):
-        async with crdtkv.connect("eu-1:1") as kv:
-            for kind in ("get", "put"):
+    kv = await connected()
+    for kind in ("get", "put"):
 
-                async def in_core(operations: int, kind: str = kind) -> None:
-                    core.run(kind, operations, arguments.batch)
+        async def in_core(operations: int, kind: str = kind) -> None:
+            core.run(kind, operations, arguments.batch)
 
-                await measure(
-                    f"{kind}, core, batches of {arguments.batch}", in_core, arguments.operations, arguments.profile
-                )
-                for workers in map(int, arguments.workers.split(",")):
-
-                    async def in_client(operations: int, kind: str = kind, workers: int = workers) -> None:
-                        await work(kv, kind, operations, workers)
-
-                    await measure(
-                        f"{kind}, client, {workers} workers", in_client, arguments.operations, arguments.profile
-                    )
+        await measure(f"{kind}, core, batches of {arguments.batch}", in_core, arguments.operations, arguments.profile)
+        for workers in map(int, arguments.workers.split(",")):
+            in_client = partial(work, kv, kind, workers=workers)
+            await measure(f"{kind}, client, {workers} workers", in_client, arguments.operations, arguments.profile)
+    await kv.close()
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ def test_the_core_hears_of_a_pause_before_it_loses_the_link(monkeypatch, has_unr
     monkeypatch.setattr(connection, "clock", clock)
     monkeypatch.setattr(connection, "Dialer", Mock())
     clock.wall_s.return_value, host.core.routing.links = 100.0, {}
-    linked = connection.Connection(host, Dial(1, "eu-1", "eu-1", 1), Hello("shop", "eu", "client", "c"))
+    linked = connection.Connection(host, Dial(1, "eu-1", "127.0.0.1", 1), Hello("shop", "eu", "client", "c"))
     linked.greeted(link, Hello("shop", "eu", "node", "eu-1"))
     clock.wall_s.return_value += gap_s
     if has_unread_beat:
