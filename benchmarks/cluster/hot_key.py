@@ -3,7 +3,8 @@
 One data center of `--nodes` nodes. `--clients` clients read at ONE, `--workers` requests at a time each: `--share` of
 the reads are of one key, the others of 1,000. A node finds the key within 10 seconds, and tells the clients
 (`SpreadReads`). So that the nodes are what limits the rate, and not the clients, each may use only `--core` of a core:
-that takes root and Linux with the cpu controller of cgroups (version 1). All share the machine.
+that takes root and Linux with the cpu controller of cgroups (version 1). `--core 0` sets no limit. All
+processes share the machine.
 
 Run: python benchmarks hot_key [--nodes 5] [--share 0.8] [--clients 4] [--workers 1000] [--core 0.05]
 """
@@ -56,7 +57,7 @@ async def run(arguments: argparse.Namespace, directory: Path) -> None:
                 await kv.get("hot" if is_hot else f"other:{random.randrange(OTHERS)}", consistency=crdtkv.ONE)
                 count += 1
 
-        with limited(cluster, arguments.core):
+        with limited(cluster, arguments.core) if arguments.core else contextlib.nullcontext():
             reading = [asyncio.create_task(read(kv)) for kv in clients * arguments.workers]
             rates = []
             for title, after_s in (("at the first replica", 1.0), ("at all replicas", 14.0)):

@@ -41,8 +41,7 @@ from endurance.workload import MIX, SESSIONS, TTL_S, Workload
 
 SAMPLES = 120
 DELAY_S = 0.04
-#: The duration of the full load, and the longest wait for the collection of its keys.
-PEAK_S = 120.0
+#: The longest wait for the collection of the keys of the full load.
 DRAIN_MAX_S = 900.0
 #: These are never restarted.
 STEADY = ["eu-1", "us-1"]
@@ -123,14 +122,14 @@ async def measure(cluster: LocalCluster, kv: Client, loads: dict[str, Workload],
     return samples
 
 
-async def lasting_peak(cluster: LocalCluster, clients: list[Client], service: Service) -> float:
+async def lasting_peak(cluster: LocalCluster, clients: list[Client], service: Service, peak_s: float) -> float:
     """Return the highest rate of writes that leaves the nodes enough CPU to remove and collect the expired keys.
 
     A burst defers most of that work. So its rate is multiplied by its share of the CPU time until its keys are gone.
     """
     used_s = partial(cpu.of_processes, [node.pid for node in cluster.nodes.values()])
     before_s = used_s()
-    burst = await service.write_for(PEAK_S) / PEAK_S
+    burst = await service.write_for(peak_s) / peak_s
     burst_s = used_s() - before_s
     async with asyncio.timeout(DRAIN_MAX_S):
         while await tombstones_in(clients):  # noqa: ASYNC110
@@ -140,7 +139,7 @@ async def lasting_peak(cluster: LocalCluster, clients: list[Client], service: Se
     return peak
 
 
-async def soak(directory: Path, seconds: float, share: float, records: int, rate: float) -> bool:
+async def soak(directory: Path, seconds: float, share: float, records: int, peak_s: float, rate: float) -> bool:
     """Run, and print the report; return whether everything levels off."""
     async with contextlib.AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(
@@ -150,7 +149,7 @@ async def soak(directory: Path, seconds: float, share: float, records: int, rate
         clients = [await stack.enter_async_context(connect(datacenter=dc)) for dc in cluster.datacenters]
         service = Service(clients, records)
         await peak_rate(cluster.config, records, service.put_record)
-        peak = await lasting_peak(cluster, clients, service)
+        peak = await lasting_peak(cluster, clients, service, peak_s)
         print(f"the service makes {share * peak:,.0f}", flush=True)
         loads = {"a write": Workload(clients, share * peak, [service.write])}
         if rate:
@@ -175,12 +174,13 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--share", type=float, default=0.5, help="the service's share of the peak rate")
     parser.add_argument("--records", type=int, default=100_000, help="the service's long-lived keys")
+    parser.add_argument("--peak-s", type=float, default=120.0, help="how long the peak rate is measured")
     parser.add_argument("--rate", type=float, default=0.0, help="steps a second on other types")
     parser.add_argument("--directory", type=Path, help="a new directory that is kept")
     arguments = parser.parse_args()
-    amounts = (arguments.minutes * 60, arguments.share, arguments.records, arguments.rate)
-    if min(amounts[:3]) <= 0 or arguments.rate < 0:
-        parser.error("--minutes, --share and --records must be positive, and --rate must not be negative")
+    amounts = (arguments.minutes * 60, arguments.share, arguments.records, arguments.peak_s, arguments.rate)
+    if min(amounts[:4]) <= 0 or arguments.rate < 0:
+        parser.error("--minutes, --share, --records and --peak-s must be positive, and --rate must not be negative")
     with tempfile.TemporaryDirectory(prefix="crdtkv-soak-") as temporary:
         directory = (arguments.directory or Path(temporary)).resolve()
         sys.exit(0 if asyncio.run(soak(directory, *amounts)) else 1)

@@ -1,0 +1,1 @@
+"""Every benchmark at a tiny size. Only `make night` runs these tests."""
