@@ -1,7 +1,9 @@
-"""In a partition, the recipes do what the manual says."""
+"""The recipes pass mypy, and in a partition they do what the manual says."""
 
 import ast
 import asyncio
+import subprocess
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -24,6 +26,20 @@ def definitions(page=PAGE):
 
 
 recipes = definitions()
+
+
+@pytest.mark.long
+def test_the_recipes_pass_mypy(tmp_path):
+    """The program has the line numbers of the page. The run shares mypy's cache with the other type checks."""
+    pytest.importorskip("mypy", reason="mypy is not installed: make .venv/.for-dev")
+    lines = ["async def recipes() -> None:"]
+    for block in blocks_of(PAGE):
+        if block.language == "python":
+            lines += [""] * (block.line - len(lines)) + block.text.splitlines()
+    (tmp_path / "recipes.py").write_text("\n    ".join(lines))
+    command = [sys.executable, "-m", "mypy", "--strict", tmp_path / "recipes.py"]
+    checked = subprocess.run(command, cwd=PAGE.parents[1], capture_output=True, text=True, check=False)
+    assert checked.returncode == 0, checked.stdout + checked.stderr
 
 
 @pytest.fixture
