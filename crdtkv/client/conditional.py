@@ -21,7 +21,7 @@ class ConditionalResult(Generic[V]):
 
     `entry` is the entry after the write if it was applied, else the current one. `revision` is 0 unless it was applied;
     then it is higher than that of every earlier conditional write of the key in the deciding data center, even after
-    the key was deleted or has expired, so it can serve as a fencing token.
+    the key was deleted or has expired, so it can serve as a fencing token. The exceptions of `Lock.token` apply.
     """
 
     applied: bool

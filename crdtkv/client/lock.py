@@ -56,7 +56,9 @@ class Lock:
     def token(self) -> int | None:
         """The fencing token of the last acquisition, None before the first.
 
-        With one deciding data center, it exceeds those of earlier holders; the manual lists the exceptions.
+        In a bucket with one deciding data center, it exceeds the tokens of all earlier holders. That can fail after
+        the loss of that data center or of a majority of the key's disks, and after the bucket is dropped and created
+        again with another deciding data center.
         """
         return self._lease.token
 

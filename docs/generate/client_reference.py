@@ -15,6 +15,10 @@ REPOSITORY = Path(__file__).parents[2]
 WIDTH = 100
 #: A class lists the methods of its bases too, unless these are exported, or in one of these modules.
 DESCRIBED_MODULES = ("crdtkv.client.handles", "crdtkv.client.expiring", "crdtkv.client.big.collection")
+#: Members that other packages of crdtkv use, but applications do not.
+INTERNAL = {
+    "ConsistencyLevel": ("is_of_restore", "reads_wanted", "writes_wanted", "allows_tentative", "to_wire"),
+}
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -36,14 +40,15 @@ def sections(name: str) -> Iterator[str]:
     described = [base for base in bases if base.__name__ in crdtkv.__all__ or base.__module__ in DESCRIBED_MODULES]
     if described:
         yield f"Extends `{described[0].__name__}`.\n"
+    internal = INTERNAL.get(node.name, ())
     fields = [ast.unparse(one).partition(" = field(")[0] for one in node.body if isinstance(one, ast.AnnAssign)]
-    if public := [field for field in fields if not field.startswith("_")]:
+    if public := [field for field in fields if not field.startswith("_") and field.split(":")[0] not in internal]:
         yield _code("\n".join(public))
     hidden = [base for base in bases if not any(issubclass(one, base) for one in described)]
     classes = [*map(_definition, reversed(hidden)), node]
     methods = {one.name: one for each in classes for one in each.body if isinstance(one, Function)}
     for method in methods.values():
-        if not method.name.startswith("_") and ast.get_docstring(method):
+        if not method.name.startswith("_") and method.name not in internal and ast.get_docstring(method):
             yield f"#### `{node.name}.{method.name}`\n"
             yield from _function(method)
 
