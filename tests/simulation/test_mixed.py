@@ -5,6 +5,8 @@ from dataclasses import replace
 import pytest
 
 from crdtkv.client.core.early_retries import FIRST_LIMIT
+from crdtkv.sim.actors.lockers import Lockers
+from crdtkv.sim.monitors.refusing import _gives_up
 from crdtkv.sim.plan.big_uses import BIG
 from crdtkv.sim.plan.incidents import (
     AGAIN,
@@ -31,10 +33,12 @@ from crdtkv.sim.plan.switches import MIXED, OPERATIONS, ROLLBACK, SOLE, pairs_of
 from crdtkv.sim.plan.uses import GROWING, LOCK, LONG_MS, VALUE
 from crdtkv.sim.runs.run import Run
 from crdtkv.sim.runs.runner import run_plan
+from crdtkv.wire.client_messages import DatacenterRequest
 
 from . import planted_in_mixed_runs as planted
 from .planted_in_datacenters import removal_that_does_not_wait, writes_before_a_data_center_is_added
 from .planted_in_rollbacks import empty_disk_filled_by_a_suspect, rollback_taken_for_a_reboot
+from .planting import replaced
 from .scripts import call, mixed, script
 
 
@@ -118,6 +122,10 @@ def test_the_operator_completes_a_procedure_beside_writes(incident, counter):
 
 
 LOCKS = [lock(0.3 * number, number % 3) for number in range(8)]
+JUMP = Incident(0.1, CLOCK_WRONG, "eu-1", "", 0.5, 7200.0)
+LOCKED_AFTER_A_JUMP = mixed(
+    ("cancels",), *(replace(one, at_s=one.at_s + 1) for one in LOCKS), incidents=[JUMP], nodes=1
+)
 JUMPED = mixed(
     (),
     call(0.0, "grow", 1, type="counter", key=GROWING, ttl_ms=LONG_MS),
@@ -193,6 +201,7 @@ DETECTED = [
         "progress",
     ),
     (planted.lock_renewed_without_a_holder, mixed(("cancels",), *LOCKS), "lock"),
+    (planted.lock_renewed_without_a_holder, LOCKED_AFTER_A_JUMP, "lock"),
     (planted.lock_held_beyond_its_lease, mixed((), *LOCKS[:2]), "lock"),
 ]
 
@@ -213,3 +222,16 @@ def test_a_sole_node_sleeps_and_then_restarts_while_its_clock_is_ahead():
         Incident(1.6, "restart", "eu-1", "", 0.1),
     ]
     assert run_plan(mixed((), *ADDS, incidents=incidents, nodes=1)).failure is None
+
+
+def test_only_the_removal_of_its_holder_ends_the_check_of_a_lost_bucket():
+    assert [_gives_up(DatacenterRequest(0, "remove", name), "us") for name in ("us", "ap")] == [True, False]
+
+
+@pytest.mark.interpreted
+def test_a_lease_that_was_dated_during_a_jump_may_outlast_the_run():
+    incidents = [replace(JUMP, for_s=1.0), Incident(0.6, "kill", "eu-1", "", 20.0)]
+    plan = mixed((), replace(lock(0.3, 0), argument=1.0), incidents=incidents, nodes=1)
+    assert run_plan(plan).failure is None
+    with replaced(Lockers, "_ends_late", lambda *_: False):
+        assert run_plan(plan).invariant == "lock"

@@ -51,7 +51,7 @@ class Refusing(Monitor):
                         if self._lost_with and write not in self._arrived:
                             self._late.add(write)
                         self._arrived.setdefault(write, node.core.topology.restores)
-                    elif _gives_up(one):
+                    elif _gives_up(one, self._lost_with):
                         self._lost_with = ""
 
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
@@ -66,9 +66,11 @@ class Refusing(Monitor):
                     violated("restore", f"{node.place.node} acknowledges a write to a bucket that is being restored")
 
 
-def _gives_up(request: Message) -> bool:
-    """Return whether the operator changes what waits, or removes a data center with whatever it has held."""
+def _gives_up(request: Message, holder: str) -> bool:
+    """Return whether the operator changes what waits, or removes the data center with which the bucket was lost."""
     match request:
-        case BucketRequest(_, "restores") | DatacenterRequest(_, "remove"):
+        case BucketRequest(_, "restores"):
             return True
+        case DatacenterRequest(_, "remove", name):
+            return name == holder
     return False

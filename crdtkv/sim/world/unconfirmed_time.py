@@ -19,8 +19,8 @@ class UnconfirmedTime:
         self.relied_on_s = 0.0
         #: By member of a growing key: how far behind the time of its writer was.
         self.lags_s: dict[str, float] = {}
-        #: Whether a sole node has followed a jump ahead; the expiries that it has set then are late by as much.
-        self.has_followed_jump = False
+        #: The latest time to which a sole node has followed a jump ahead; the expiries that it has set then are late.
+        self.jumped_to_ms = 0
         self._largest_s = 0.0
         self._wrong_until_s = -math.inf
         self._processes: dict[str, int] = {}
@@ -30,7 +30,8 @@ class UnconfirmedTime:
         """Note the time of a node's step."""
         assert node.core is not None
         step, right_ms = node.core.parts.kernel.step, EPOCH_MS + now_s * 1000
-        self.has_followed_jump |= step.time.on_trial_ms > 0
+        if step.time.on_trial_ms:
+            self.jumped_to_ms = max(self.jumped_to_ms, step.now.wall_ms)
         if step.time.is_confirmed:
             return
         error_ms = abs(step.now.wall_ms - right_ms)
