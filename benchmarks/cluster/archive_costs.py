@@ -1,4 +1,4 @@
-"""What the archive of a busy service costs in a day, and how long that day takes to replay.
+"""What the archive of a busy service costs in a day.
 
 Two data centers of one node hold a big board and some records. First the board alone takes 100 increments a second.
 Then 1,000 writes of 1 KB a second join them: half overwrite records, and half create keys that expire. Their TTL is
@@ -72,7 +72,6 @@ async def follow(kv: Client, players: list[str], place: str, directory: Path, se
     await asyncio.sleep(5)
     sizes = (await stream_bytes(directory) - streamed) / count, (costs(place, directory) - before)["bytes"] / count
     print("an increment takes {:,.0f} bytes in the stream, and {:,.0f} in the archive".format(*sizes), flush=True)
-    await carried_out("backup", "create", "base", "--to", place, cwd=directory)
     load = asyncio.create_task(serve(kv, players, seconds + 2, 5))
     await asyncio.sleep(2 * seconds / 3)
     before, began_s = await asyncio.to_thread(costs, place, directory), time.monotonic()
@@ -80,16 +79,7 @@ async def follow(kv: Client, players: list[str], place: str, directory: Path, se
     used, took_s = await asyncio.to_thread(costs, place, directory) - before, time.monotonic() - began_s
     await load
     print("a day:", ", ".join(f"{amount * DAY_S / took_s:,.0f} {name}" for name, amount in used.items()), flush=True)
-    await asyncio.sleep(5)
     return max(sizes) <= INCREMENT_BYTES_MAX
-
-
-async def restore_s(place: str, directory: Path, *options: str) -> float:
-    """Return how long the restore of a new cluster takes."""
-    async with LocalCluster(config_of(2, 1), directory):
-        began_s = time.monotonic()
-        await carried_out("backup", "restore", place, "--name", "base", *options, cwd=directory)
-        return time.monotonic() - began_s
 
 
 async def measure(place: str, directory: Path, members: int, seconds: float) -> bool:
@@ -112,9 +102,6 @@ async def measure(place: str, directory: Path, members: int, seconds: float) -> 
             assert archiver.is_running, archiver.last_words()
         finally:
             await archiver.stop()
-    plain_s = await restore_s(place, directory / "plain")
-    more_s = await restore_s(place, directory / "replayed", "--at", "latest") - plain_s
-    print(f"a restore takes {plain_s:.0f} s; the changes add {more_s:.1f} s, or {24 * more_s / seconds:.1f} h a day")
     return is_met
 
 

@@ -18,7 +18,8 @@ class Tiny(NamedTuple):
 TINY = {
     "anti_entropy": Tiny("--keys 500 --differences 0,10", "| 10 |"),
     "archive": Tiny("--seconds 5", "keys: replay", has_targets=True),
-    "archive_costs": Tiny("s3://backups/costs --members 1000 --seconds 6", "h a day", "weed", has_targets=True),
+    "archive_costs": Tiny("s3://backups/costs --members 1000 --seconds 6", "a day: ", "weed", has_targets=True),
+    "archive_replay": Tiny("--minutes 0.1 --members 1000", "h a day"),
     "backup": Tiny("--keys 200", "restore: "),
     "big_collections": Tiny("--members 300", "board top 100", has_targets=True),
     "bulk": Tiny("--keys 200", "\nrestore "),
