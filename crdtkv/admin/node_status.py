@@ -314,6 +314,8 @@ class NodeStatus(_Checked):
     full_collections: OffPage[FullCollections] = FullCollections()
     expiring_users: OffPage[dict[Text, Number]] = {}
     revoked_certificates: OffPage[Whole] = 0
+    #: The node that has fetched this status through NATS for a command (`operations.survey`). It then names no keys.
+    relayed_by: OffPage[Text] = ""
 
     def reports(self, field: str) -> bool:
         """Return whether the node has sent a field, which one of an earlier release may lack."""

@@ -25,6 +25,8 @@ from crdtkv.operations.survey import (
     ask_everybody,
     check_configured,
     connect_to,
+    distant_in,
+    may_be_lost,
     when_followed,
 )
 
@@ -164,12 +166,13 @@ class _Changing:
         Raises:
             InvalidRequest: it is not so.
         """
+        self._check_near([*self.others, needs_all_of or ""])
         for dc in self.others:
             if not _answers(self.statuses, [dc]):
-                raise InvalidRequest(
-                    f"no node in {dc} responds, and all data centers must agree: wait for it to recover or, if it is "
-                    f"permanently lost, remove it first: crdtkv datacenter remove {dc} --lost"
-                )
+                problem = f"no node in {dc} responds, and all data centers must agree: wait for it to recover"
+                if may_be_lost(self.statuses, dc):
+                    problem += f" or, if it is permanently lost, remove it first: crdtkv datacenter remove {dc} --lost"
+                raise InvalidRequest(problem)
             for node in _answers(self.statuses, [dc]):
                 if node.is_leaving:
                     raise InvalidRequest(
@@ -184,9 +187,17 @@ class _Changing:
         silent = [name for name, node in self.statuses.get(needs_all_of or "", {}).items() if node is None]
         if silent:
             problem = f"no response from {', '.join(silent)} in {needs_all_of}: start all its nodes first"
-            if not self.is_unknown():
+            if not self.is_unknown() and may_be_lost(self.statuses, self._name):
                 problem += f"; if it is permanently lost: crdtkv datacenter remove {self._name} --lost"
             raise InvalidRequest(problem)
+
+    def _check_near(self, datacenters: Iterable[str]) -> None:
+        """Raise `InvalidRequest` if one of these data centers is distant, so that it would miss the change."""
+        if distant := sorted(distant_in(self.statuses).keys() & {*datacenters}):
+            raise InvalidRequest(
+                f"this machine reaches {', '.join(distant)} only through NATS: run the command where the nodes of all "
+                "data centers can be reached"
+            )
 
     def check_can_do_without(self, leaving: Sequence[str]) -> None:
         """Check that every bucket is stored and decided in data centers that stay.

@@ -16,7 +16,7 @@ from crdtkv.admin.node_status import BucketOptions
 from crdtkv.config.addresses import address, host_and_port, is_loopback
 from crdtkv.config.model import ClusterConfig, NodeConfig, SecurityConfig
 from crdtkv.errors import NoNodeReachable
-from crdtkv.operations.survey import connect_to
+from crdtkv.operations.survey import connect_to, distant_in
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
 from crdtkv.security import node_http
@@ -70,7 +70,8 @@ async def first_line(host: str, port: int, request: bytes | None = b"") -> bytes
 
 async def check_ports(config: ClusterConfig, statuses: Statuses) -> Report:
     """Probe the HTTP ports of the nodes that answer, and the main ports of those that only their peers reach."""
-    return Report.of_all(await asyncio.gather(*(_ports_in(config, dc, statuses) for dc in config.datacenters)))
+    near = [dc for dc in config.datacenters if dc not in distant_in(statuses)]
+    return Report.of_all(await asyncio.gather(*(_ports_in(config, dc, statuses) for dc in near)))
 
 
 async def _ports_in(config: ClusterConfig, dc: str, statuses: Statuses) -> Report:
@@ -119,9 +120,9 @@ async def _port_problem(node: NodeConfig) -> str:
 
 
 async def check_placement(config: ClusterConfig, statuses: Statuses) -> Report:
-    """Look for shared hosts in the agreed ring of each data center that answers."""
+    """Look for shared hosts in the agreed ring of each data center that answers directly."""
     problems: list[str] = []
-    for dc in (dc for dc, nodes in statuses.items() if any(nodes.values())):
+    for dc in (dc for dc, nodes in statuses.items() if any(nodes.values()) and dc not in distant_in(statuses)):
         try:
             async with connect_to(config, dc, timeout=PROBE_S) as client:
                 topology = client.topology

@@ -1,19 +1,27 @@
-"""Connections to single data centers, and the status of all nodes."""
+"""Connections to single data centers, and the status of all nodes.
+
+Only NATS has to connect the data centers. One is *distant* if this machine reaches none of its nodes, but they answer
+a node of another data center. A command can read their status that way, and cannot change anything there.
+"""
 
 import asyncio
 import contextlib
+import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
-from crdtkv.admin.findings import Statuses
+from crdtkv.admin.findings import Statuses, answering
 from crdtkv.admin.node_status import NodeStatus, parsed
 from crdtkv.client.admin import Documents
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting, as_tool, connect
+from crdtkv.client.core.asking import AskEach
+from crdtkv.client.internal import executor_of
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
-from crdtkv.errors import InvalidRequest, NoNodeReachable
+from crdtkv.errors import InvalidRequest, NoNodeReachable, ProtocolError
+from crdtkv.wire.client_messages import SurveyRequest
 
 T = TypeVar("T")
 
@@ -21,6 +29,7 @@ LOOK_EVERY_S = 0.5
 #: How long all nodes of a data center may take to follow a change of its topology document.
 FOLLOWED_WITHIN_S = 60.0
 _CONNECT_S = 2.0
+_SURVEY_S = 5.0
 
 
 def connect_to(config: ClusterConfig, datacenter: str | None, **options: Any) -> Connecting:
@@ -74,16 +83,60 @@ async def ask_everybody(config: ClusterConfig) -> Statuses:
 
 
 async def status_documents(config: ClusterConfig) -> dict[str, Documents]:
-    """Return the statuses of `ask_everybody` as the nodes have sent them."""
+    """Return the statuses of `ask_everybody` as the nodes have sent them; distant ones also have `relayed_by`."""
+    clients: dict[str, Client] = {}
+    async with contextlib.AsyncExitStack() as links:
 
-    async def ask(dc: str) -> Documents:
-        try:
-            async with connect_to(config, dc, timeout=_CONNECT_S) as client:
-                return await client.status()
-        except NoNodeReachable:
-            return {node.name: None for node in config.datacenters[dc].nodes}
+        async def ask(dc: str) -> Documents:
+            try:
+                clients[dc] = await links.enter_async_context(connect_to(config, dc, timeout=_CONNECT_S))
+                return await clients[dc].status()
+            except NoNodeReachable:
+                return {node.name: None for node in config.datacenters[dc].nodes}
 
-    return await in_each(config.datacenters, ask)
+        documents = await in_each(config.datacenters, ask)
+
+        async def ask_through_nats(dc: str) -> Documents:
+            relays = [(one, name) for one in documents for name, node in documents[one].items() if _hears(node, dc)]
+            if any(documents[dc].values()) or not relays:
+                return documents[dc]
+            datacenter, relay = relays[0]
+            return await _relayed(clients[datacenter], relay, dc) or documents[dc]
+
+        return await in_each(config.datacenters, ask_through_nats)
+
+
+def _hears(node: dict[str, Any] | None, datacenter: str) -> bool:
+    """Return whether a node has the two NATS connections for a question to another data center, and for its answer."""
+    if node is None or not node.get("bus_up"):
+        return False
+    return datacenter in node.get("lag", ()) and datacenter not in node.get("unreached_datacenters", ())
+
+
+async def _relayed(client: Client, relay: str, datacenter: str) -> Documents:
+    """Return the statuses in another data center, as one node gets them; nothing if no node there answers it."""
+    answers = await executor_of(client).host.run(AskEach(lambda number: SurveyRequest(number, b""), _SURVEY_S, relay))
+    texts = json.loads(answers[relay].document)["datacenters"].get(datacenter, {}) if answers else {}
+    try:
+        documents = {name: text and {**json.loads(text), "relayed_by": relay} for name, text in texts.items()}
+    except (ValueError, TypeError, RecursionError):
+        raise ProtocolError(f"{relay} has received something else than a status from {datacenter}") from None
+    return documents if any(documents.values()) else {}
+
+
+def distant_in(statuses: Statuses) -> Statuses:
+    """Return the statuses of the distant data centers."""
+    return {dc: statuses[dc] for dc, _, node in answering(statuses) if node.relayed_by}
+
+
+def may_be_lost(statuses: Statuses, datacenter: str) -> bool:
+    """Return whether other nodes answer, and reach nothing of a data center. Only then may a message name `--lost`."""
+    nodes = [node for _, _, node in answering(statuses)]
+    is_reached = any(
+        node.datacenter == datacenter or (datacenter in node.lag and datacenter not in node.unreached_datacenters)
+        for node in nodes
+    )
+    return bool(nodes) and not is_reached
 
 
 def check_configured(config: ClusterConfig, nodes: Iterable[NodeStatus]) -> None:

@@ -17,7 +17,7 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.operations.host_checks import Report, check_placement, check_ports
 from crdtkv.operations.nats_checks import check_nats
-from crdtkv.operations.survey import ask_everybody
+from crdtkv.operations.survey import ask_everybody, distant_in
 from crdtkv.security.revocations import REVOKED, revoked_in
 
 #: A key with this share of the requests of a data center, and so many a second, is a problem.
@@ -64,7 +64,7 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
             say(f"{'✗' if texts else well} {area}")
             for text in texts:
                 say(f"    {text}")
-    notes = (*unprotected(statuses), *interpreted(statuses), *without_backlogs(statuses))
+    notes = (*unexamined(statuses), *unprotected(statuses), *interpreted(statuses), *without_backlogs(statuses))
     for note in (*notes, *Report.of_all(reports.values()).notes):
         complain(f"note: {note}")
     if any(problems.values()):
@@ -80,6 +80,15 @@ async def _examine(cluster: ClusterConfig) -> tuple[Statuses, dict[str, Report]]
     }
     reports = await asyncio.gather(*(check(cluster, statuses) for check in checks.values()))
     return statuses, dict(zip(checks, reports, strict=True))
+
+
+def unexamined(statuses: Statuses) -> Iterator[str]:
+    """Yield a line if some data centers answer only through NATS."""
+    if distant := distant_in(statuses):
+        yield (
+            f"this machine reaches {', '.join(distant)} only through NATS: run `crdtkv doctor` there too, to check "
+            "ports, hosts, served certificates and single keys"
+        )
 
 
 def unprotected(statuses: Statuses) -> Iterator[str]:
