@@ -15,6 +15,7 @@ from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, escaped, say
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
+from crdtkv.operations.certificate_checks import check_served, expiring
 from crdtkv.operations.host_checks import Report, check_placement, check_ports
 from crdtkv.operations.nats_checks import check_nats
 from crdtkv.operations.survey import ask_everybody, distant_in
@@ -23,8 +24,7 @@ from crdtkv.security.revocations import REVOKED, revoked_in
 #: A key with this share of the requests of a data center, and so many a second, is a problem.
 HOT_SHARE = 0.5
 HOT_PER_S = 250
-#: A certificate that ends sooner is a problem.
-CERTIFICATE_DAYS = 30
+_CERTIFICATES = "certificates are valid"
 
 
 def register(app: typer.Typer) -> None:
@@ -48,14 +48,14 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     problems["buckets have all their replicas"] = [*short_of_replicas(answering(statuses))]
     problems["buckets have their deciding data centers"] = [*without_decider(answering(statuses))]
     if cluster.security.certificates is not None:
-        problems["certificates are valid"] = [
+        problems[_CERTIFICATES] = [
             *expiring_on_nodes(statuses),
             *expiring_users(statuses),
             *_ending(Path(cluster.security.certificates)),
             *missed_revocations(statuses, len(revoked_in(Path(cluster.security.certificates)))),
         ]
     for area, report in reports.items():
-        problems.setdefault(area, []).extend(report.problems)
+        problems[area] = [*dict.fromkeys([*problems.get(area, []), *report.problems])]  # a status may say the same
     if json_output:
         as_json(problems)
     else:
@@ -78,6 +78,8 @@ async def _examine(cluster: ClusterConfig) -> tuple[Statuses, dict[str, Report]]
         "ports are open": check_ports,
         "replicas are on separate hosts": check_placement,
     }
+    if cluster.security.certificates is not None:
+        checks[_CERTIFICATES] = check_served
     reports = await asyncio.gather(*(check(cluster, statuses) for check in checks.values()))
     return statuses, dict(zip(checks, reports, strict=True))
 
@@ -134,14 +136,14 @@ def expiring_on_nodes(statuses: Statuses) -> Iterator[str]:
     """Yield a line for each running node whose certificate expires soon, or has expired."""
     for _, name, node in answering(statuses):
         if (expires_s := node.certificate_expires_s) is not None:
-            yield from _expiring(f"the certificate in use on {name}", datetime.fromtimestamp(expires_s, UTC))
+            yield from expiring(f"the certificate in use on {name}", datetime.fromtimestamp(expires_s, UTC))
 
 
 def expiring_users(statuses: Statuses) -> Iterator[str]:
     """Yield a line for each certificate that expires soon, and with which a user is connected."""
     found = {pair for _, _, node in answering(statuses) for pair in node.expiring_users.items()}
     for user, expires_s in sorted(found):
-        yield from _expiring(f"the certificate in use by {escaped(user)}", datetime.fromtimestamp(expires_s, UTC))
+        yield from expiring(f"the certificate in use by {escaped(user)}", datetime.fromtimestamp(expires_s, UTC))
 
 
 def missed_revocations(statuses: Statuses, known_here: int) -> Iterator[str]:
@@ -152,16 +154,9 @@ def missed_revocations(statuses: Statuses, known_here: int) -> Iterator[str]:
         yield f"revoked certificates are still accepted by {', '.join(behind)}: distribute the current {REVOKED}"
 
 
-def _expiring(what: str, expires: datetime) -> Iterator[str]:
-    days = (expires - datetime.now(UTC)).days
-    if days < CERTIFICATE_DAYS:
-        verb = "expired" if days < 0 else "expires"
-        yield f"{what} {verb} on {expires:%Y-%m-%d at %H:%M} UTC: renew it with `crdtkv cert` or `crdtkv provision`"
-
-
 def _ending(directory: Path) -> Iterator[str]:
     """Yield the certificates in the directory of this configuration that end soon; other machines have their own."""
     from crdtkv.security.issued import issued_in
 
     for one in issued_in(directory):
-        yield from _expiring(str(one.file), one.expires)
+        yield from expiring(str(one.file), one.expires)
