@@ -228,6 +228,14 @@ def _taken_over(statuses: Statuses) -> list[str]:
     ]
 
 
+def _without_room(statuses: Statuses) -> Iterator[str]:
+    """Yield the refusals of one node of each data center; those of the others differ only in their figures."""
+    refusals = {dc: node.changes_without_room for dc, _, node in answering(statuses) if node.changes_without_room}
+    for dc, lines in refusals.items():
+        for line in lines:
+            yield f"{dc}: {line}. It begins once you have added or freed space"
+
+
 def _learning(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
         standing = node.standing
@@ -339,6 +347,7 @@ OTHERS: dict[str, Examine] = {
     "no collection is nearly full": lambda statuses: nearly_full(answering(statuses)),
     "nodes have room for more clients": _connections,
     "no node is away for long": _taken_over,
+    "ring changes fit on the disks": _without_room,
     "key indexes are complete": _indexing,
     "all nodes count": _learning,
     "no data center is more than a minute behind": _lagging,

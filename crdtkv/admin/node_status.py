@@ -305,6 +305,7 @@ class NodeStatus(_Checked):
     #: Equal for nodes that share a file system.
     disk_volume: OffPage[Text] = ""
     leaving_nodes: OffPage[Texts] = []
+    changes_without_room: OffPage[Texts] = []
     former_shards: OffPage[Whole] = 0
     bucket_generations: OffPage[dict[Text, Whole]] = {}
     #: For `ring.restores.restores_from`.

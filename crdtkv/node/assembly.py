@@ -55,6 +55,7 @@ from crdtkv.node.ownership.bucket_follower import BucketFollower, Purge, follow_
 from crdtkv.node.ownership.catalog_exchange import CatalogExchange, Newcomers
 from crdtkv.node.ownership.cleanup import Cleanup
 from crdtkv.node.ownership.ring_requests import RingRequests
+from crdtkv.node.ownership.room_check import RoomCheck
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.read.background_read_repair import BackgroundReadRepair
@@ -188,6 +189,7 @@ class Parts:
     bootstrap: Bootstrap
     cleanup: Cleanup
     ring_requests: RingRequests
+    room: RoomCheck
     catalog_exchange: CatalogExchange
     bucket_changes: BucketChanges
     staleness: StalenessReports
@@ -322,8 +324,9 @@ def assemble(  # noqa: PLR0915
     ring = RingFollower(
         kernel, store, buckets.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)
     )
+    room = RoomCheck(kernel)
     bucket_changes = BucketChanges(
-        kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce, lambda: acceptor.highest
+        kernel, store, layout, catalog_exchange, marks, held, hints, room, ring.announce, lambda: acceptor.highest
     )
     batches = Upkeep(kernel, replica, keys, gate, quorum_calls, comparisons, acceptor.open)
     upkeep = Rules(kernel, replica, batches, collection.hint_search)
@@ -409,6 +412,7 @@ def assemble(  # noqa: PLR0915
         bootstrap=bootstrap,
         cleanup=cleanup,
         ring_requests=RingRequests(kernel),
+        room=room,
         catalog_exchange=catalog_exchange,
         bucket_changes=bucket_changes,
         staleness=staleness,
@@ -432,7 +436,7 @@ def assemble(  # noqa: PLR0915
             bucket_changes,
             datacenter_life,
             catalog_exchange,
-            AbsentNodes(kernel, membership, config.membership.remove_after_s),
+            AbsentNodes(kernel, membership, room, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
             upkeep,

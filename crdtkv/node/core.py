@@ -102,6 +102,7 @@ class NodeCore:
         #: Returns the status fields that only the host knows.
         self.host_status: Callable[[], dict[str, Any]] = dict
         self.parts = parts = assemble(settings, store, random, now, gauge)
+        parts.room.host_status = lambda: self.host_status()  # noqa: PLW0108 - the host sets it later
         self._backlogs = Backlogs(parts)
         operator = OperatorRequests(parts, settings.config, self.status)
         from_client: dict[type, Callable[[Peer, Any], None]] = {

@@ -52,6 +52,7 @@ def _pending(parts: Parts, definition: Definition) -> list[str]:
     cluster = parts.kernel.cluster
     own = definition.holding(cluster.datacenter)
     lines = unfinished(definition, cluster.datacenters)
+    lines += [line for line in parts.room.refusals if f"bucket {definition.name}:" in line]
     if own.stale:
         lines.append(f"old entries remain on {', '.join(own.stale)}")
     if own.round != GIVEN:

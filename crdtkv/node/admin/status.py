@@ -76,6 +76,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         if cluster.ring.topology.phase
         else None,
         "taken_over": [node.name for node in cluster.ring.topology.nodes if node.weight_back],
+        "changes_without_room": parts.room.refusals,
         "former_shards": parts.cleanup.shards_left,
         "config_differs": config_differences(parts, config),
         "buckets": bucket_descriptions(parts),

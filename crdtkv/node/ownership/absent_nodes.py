@@ -7,7 +7,7 @@ gets that back: it still has its disk, so the others send it only what it lacks,
 Gossip merges what all nodes have heard. So if this node reaches a majority, and has no sign of life of another one,
 that majority has none either. A node takes another one out of the ring only then; only if each partition keeps enough
 replicas to have every acknowledged write, and finds another replica; and only while all other nodes are up, because a
-change of the ring waits for them.
+change of the ring waits for them. Neither change begins unless it fits on the disks (`room_check`).
 """
 
 import math
@@ -17,6 +17,7 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.ownership.ring_requests import check_nodes
+from crdtkv.node.ownership.room_check import RoomCheck
 from crdtkv.ring.changes import returned, reweighted, ring_after
 from crdtkv.ring.topology import Topology
 
@@ -28,10 +29,11 @@ PAUSE_S = 10.0
 class AbsentNodes(Scheduled):
     """The absent nodes, as one node sees them. With `remove_after_s` None they stay in the ring."""
 
-    def __init__(self, kernel: Kernel, membership: Membership, remove_after_s: float | None) -> None:
+    def __init__(self, kernel: Kernel, membership: Membership, room: RoomCheck, remove_after_s: float | None) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._membership = membership
+        self._room = room
         self._remove_after_s = remove_after_s
         self._next_at = 0.0
         #: Why the ring stays as it is, as it was logged last.
@@ -72,6 +74,8 @@ class AbsentNodes(Scheduled):
             self._tell("this node stays out of the ring" if is_back else "nodes that are down stay in the ring", error)
             return
         self._told = ""
+        if wanted.phase and not self._room.fits(wanted):
+            return
         self._step.stats.count("returns_proposed" if is_back else "takeovers_proposed")
         self._step.effects.held_proposal = Proposal(known, wanted)
 

@@ -22,6 +22,7 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.ownership.catalog_exchange import CatalogExchange
 from crdtkv.node.ownership.ring_requests import check_nodes
+from crdtkv.node.ownership.room_check import RoomCheck
 from crdtkv.node.replica.bucket_layout import BucketLayout, placements_in
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.held_shards import HeldShards
@@ -65,6 +66,7 @@ class BucketChanges(Scheduled):
         marks: ComparisonMarks,
         held: HeldShards,
         hints: Hints,
+        room: RoomCheck,
         announce: Callable[[], None],
         promised: Callable[[], int],
     ) -> None:
@@ -77,6 +79,7 @@ class BucketChanges(Scheduled):
         self._marks = marks
         self._held = held
         self._hints = hints
+        self._room = room
         self._announce = announce
         self._promised = promised
         #: The epoch under which nothing is due, and the one that `_next_at` is for.
@@ -192,7 +195,7 @@ class BucketChanges(Scheduled):
             check_nodes(self._cluster, wanted)
         except InvalidRequest:
             return False
-        return True
+        return self._room.fits(wanted)
 
     def _awaits_this_node(self, definition: Definition) -> bool:
         own, node = definition.holding(self._cluster.datacenter), self._cluster.node
