@@ -177,7 +177,10 @@ async def test_the_autoscaler_aborts_the_join_of_a_spare_that_never_starts(tmp_p
         scaler = autoscaler.Autoscaler(kv, ScalingRules(4, 4), 0.1, autoscaler.Commands("", ""), print, said.append)
         await scaler._decide(grown)
         assert said == ["the ring change makes no progress; aborting it"]
-        await eventually(kv.status, lambda nodes: not any(one and one["ring_change"] for one in nodes.values()))
+        await eventually(kv.status, lambda nodes: not any(one and "eu-4" in one["ring"] for one in nodes.values()))
+        ring = Ring(grown, tmp_path)
+        async with ring.node("eu-4"):
+            await ring.change("join", "eu-4")
 
 
 async def test_a_cluster_starts_again_although_a_node_has_left(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.ring.changes import check_lost, requested
+from crdtkv.ring.changes import check_lost, left, requested
 from crdtkv.ring.topology import MAX_WEIGHT, PeerDatacenter, PeerNode, RingNode, Topology
 from crdtkv.version import CLUSTER_VERSION
 from crdtkv.wire.client_messages import RingRequest, UpgradeRequest
@@ -61,7 +61,18 @@ class RingRequests:
         if request.change in ("lost", "replace"):
             in_ring = filter(known.node, (request.name, *weights))
             check_lost(in_ring, self._cluster.is_alive)
-        return requested(known, request.change, request.name, weights, added)
+        wanted = requested(known, request.change, request.name, weights, added)
+        return self._without_unstarted(wanted) if request.change in ("abort", "leave") else wanted
+
+    def _without_unstarted(self, wanted: Topology) -> Topology:
+        """Remove the nodes that never began their join.
+
+        They hold nothing and cannot leave by themselves, yet tombstones, bucket changes and upgrades wait for them.
+        """
+        for node in () if wanted.phase else wanted.nodes:
+            if not (node.weight or node.weight_back or node.incarnation or self._cluster.is_alive(node.name)):
+                wanted = left(wanted, node.name)
+        return wanted
 
     def _new_node(self, known: Topology, request: RingRequest) -> RingNode:
         name = request.by if request.change == "replace" else request.name

@@ -5,9 +5,11 @@ from collections.abc import Callable
 import pytest
 
 from crdtkv.ids import identity_of
+from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.events import AMPLE, SPENT, DiskSpace, Received
-from crdtkv.ring.topology import FILLING, JOINT
-from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, StatusReply
+from crdtkv.ring.changes import joining
+from crdtkv.ring.topology import FILLING, JOINT, RingNode
+from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, RingRequest, StatusReply
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import Refusal, ReplicaEntry, WriteReplica
 from tests.unit.node.several_nodes import CLIENT, KEY, Ring, is_write
@@ -135,6 +137,48 @@ def test_a_change_that_cannot_begin_is_refused(ring: Ring, spoil: Callable[[Ring
 
 def test_too_few_nodes_would_be_left() -> None:
     assert "3 replicas of each key" in repr(Ring(3).change("leave", "eu-1"))
+
+
+def collects_tombstones(ring):
+    ring.mutate("put", b"1")
+    ring.mutate("delete")
+    ring.jump(100_000)
+    ring.run(20)
+    return not ring.holders()
+
+
+def test_an_aborted_join_of_a_node_that_never_started_leaves_nothing_to_wait_for():
+    ring = Ring(3, gossip={"interval_s": 0.5})
+    ring.change("join", "eu-4")
+    ring.run(1)
+    ring.change("abort")
+    assert (ring.topology.phase, ring.topology.node("eu-4")) == ("", None)
+    assert collects_tombstones(ring)
+
+
+def test_such_a_node_of_an_earlier_release_leaves_although_it_is_down():
+    ring = Ring(3)
+    known = ring.topology
+    for name, event in ring.proposed(Proposal(known, joining(known, RingNode("eu-4", "10.0.0.9", 1, "", 0.0)))):
+        ring.handle(name, event)
+    ring.change("leave", "eu-4")
+    assert ring.topology.node("eu-4") is None
+
+
+def test_a_running_node_whose_join_was_aborted_blocks_nothing_and_joins_again():
+    ring = Ring(gossip={"interval_s": 0.5})
+    ring.change("weight", "eu-4", 0)
+    ring.run(5)
+    node = ring.topology.node("eu-4")
+    join = Received(CLIENT, 0, [RingRequest(1, "join", "eu-4", None, "", node.host, node.port)])
+    ring.handle("eu-1", join)
+    assert ring.topology.phase
+    ring.change("abort")
+    assert (ring.topology.phase, ring.topology.node("eu-4")) == ("", node)
+    assert collects_tombstones(ring)
+    ring.handle("eu-1", join)
+    ring.run(5)
+    assert (ring.topology.phase, ring.topology.node("eu-4").weight) == ("", 1)
 
 
 def test_a_change_is_taken_back(ring: Ring) -> None:
