@@ -10,7 +10,8 @@ the destination, and writes nowhere but in its data directory. The actions of a 
 | `release` | `ID` | nothing; the checkpoint is deleted |
 | `succeeded` | Unix time | nothing; a complete backup of that time is stored |
 
-A checkpoint keeps replaced files on the disk, so that of a killed command is deleted after `UNUSED_FOR_S`.
+A checkpoint keeps replaced files on the disk, so that of a killed command is deleted after `UNUSED_FOR_S`. One whose
+command is still connected counts as used: that command may be waiting for hours for another node's checksums.
 
 Checksums are remembered, so that a file is read for the first backup only. A file's name does not identify it: a new
 store, and every checkpoint, numbers its files by itself. Inode, size and modification time do.
@@ -23,7 +24,7 @@ import os
 import re
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
 
@@ -80,11 +81,13 @@ class Uploads:
             raise StorageError(f"{error.filename or self._directory}: {error.strerror}") from None
         return b"{}"
 
-    def remove_unused(self, now_s: float) -> None:
-        """Delete the checkpoints of commands that are gone; the next call tries again if the disk fails."""
+    def remove_unused(self, now_s: float, awaited: Collection[str] = ()) -> None:
+        """Delete the checkpoints of commands that are gone, which are not `awaited`; a failed call may be repeated."""
         with contextlib.suppress(OSError):
             for place in self._staged():
-                if now_s - place.stat().st_mtime > UNUSED_FOR_S:
+                if place.name in awaited:
+                    os.utime(place, (now_s, now_s))
+                elif now_s - place.stat().st_mtime > UNUSED_FOR_S:
                     _remove(place)
 
     def _staged(self) -> list[Path]:

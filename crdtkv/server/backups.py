@@ -26,7 +26,7 @@ from crdtkv.errors import CrdtkvError, InvalidRequest, StorageError
 from crdtkv.ids import check_name
 from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.ring.topology import Topology
-from crdtkv.server.backup_uploads import ACTIONS, Uploads
+from crdtkv.server.backup_uploads import ACTIONS, STAGED_MAX, Uploads
 from crdtkv.storage import rows
 from crdtkv.storage.files import PRIVATE_DIRECTORY, sync_directory, write_whole
 from crdtkv.storage.identity import Owner
@@ -61,14 +61,18 @@ class Backups:
         self._one_at_a_time = asyncio.Lock()
         self._working: asyncio.Future[Any] | None = None
         self._uploads = Uploads(data, self._lend, self._now_s)
+        #: By the name of a lent checkpoint, the oldest first: whether its command is still connected.
+        self._borrowers: dict[str, Callable[[], bool]] = {}
 
     @property
     def last_success_s(self) -> float | None:
         """When the newest complete backup that reached a destination was taken, in Unix seconds."""
         return self._uploads.last_success_s
 
-    async def answer(self, request: BackupRequest) -> Message:
-        """Carry out a request, while the loop goes on; return the answer to it."""
+    async def answer(self, request: BackupRequest, is_connected: Callable[[], bool] = bool) -> Message:
+        """Carry out the request of a client that `is_connected` or not, while the loop goes on; return the answer."""
+        if request.action == "stage":
+            self._borrowers = dict([*(self._borrowers | {request.name: is_connected}).items()][-STAGED_MAX:])
         try:
             if request.action in ACTIONS:
                 document = await self._in_turn(lambda: self._uploads.carry_out(request.action, request.name))
@@ -83,7 +87,12 @@ class Backups:
         """Delete the checkpoints that killed uploads left behind; runs until cancelled."""
         while True:
             await asyncio.sleep(TIDY_EVERY_S)
-            await self._in_turn(lambda: self._uploads.remove_unused(time.time()))
+            await self.remove_unused(time.time())
+
+    async def remove_unused(self, now_s: float) -> None:
+        """Delete the checkpoints whose commands have been gone for long."""
+        awaited = [name for name, is_connected in self._borrowers.items() if is_connected()]
+        await self._in_turn(lambda: self._uploads.remove_unused(now_s, awaited))
 
     async def delete_older(self, before_s: float) -> None:
         """Delete the backups from before a Unix time, also unfinished ones. Raises `OSError`."""

@@ -167,6 +167,10 @@ class NodeLinks:
                 messages = self.access.replies(link, messages)
             link.send(messages)
 
+    def has_client(self, peer: Peer) -> bool:
+        """Return whether a client's link is still open."""
+        return isinstance(peer, int) and self._clients.get(peer) is not None
+
     def stepped(self) -> None:
         """Note that the core has handled all frames so far."""
         self._inbox_bytes = 0

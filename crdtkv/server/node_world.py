@@ -113,7 +113,7 @@ class NodeWorld:
         """Carry out what a client requests of the files of this node, and answer it."""
 
         async def answer() -> None:
-            self.send(peer, [await self.backups.answer(request)])
+            self.send(peer, [await self.backups.answer(request, lambda: self.links.has_client(peer))])
 
         if request.action in ACTIONS:
             self.send(peer, [self.erasure.answer(request)])

@@ -259,6 +259,15 @@ def test_checkpoints_of_killed_commands_are_few_and_go_away(tmp_path: Path) -> N
     assert [place.name for place in tmp_path.glob("uploads/run*")] == ["run2"]
 
 
+async def test_a_checkpoint_stays_while_its_command_waits_for_the_checksums_of_another_node(cluster):
+    node, links = cluster.nodes[0], ["the command"]
+    await node.backups.answer(BackupRequest(1, "stage", "run"), lambda: bool(links))
+    for hours, is_connected, stays in ((5, True, True), (5.5, False, True), (7, False, False)):
+        links = links if is_connected else []
+        await node.backups.remove_unused(time.time() + hours * UNUSED_FOR_S)
+        assert (node.data / "uploads" / "run").exists() == stays
+
+
 @pytest.mark.parametrize("action", backup_uploads.ACTIONS)
 def test_only_operators_reach_checkpoints(action: str) -> None:
     grant = {"bucket": "*", "allow": ["read", "write", "admin"]}
