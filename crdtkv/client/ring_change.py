@@ -120,9 +120,13 @@ def _behind(node: dict[str, Any]) -> list[str]:
 
 
 def _moved(nodes: list[dict[str, Any]]) -> list[object]:
-    """Return figures that change while the nodes that gain or give away data make progress."""
+    """Return figures that change while the nodes that gain or give away data make progress.
+
+    They cannot compare a shard before the other side has built its tree, which takes hours on a large store.
+    """
+    unbuilt = [node.get("backlogs", {}).get("tree_build", {}).get("items") for node in nodes]
     awaited = {name for node in nodes if node["ring_change"] for name in node["ring_change"]["waits_for"]}
-    return [
+    return [items for items in unbuilt if items] + [
         (node["ring_change"], node["comparing"], node["former_shards"], *map(node.get("counters", {}).get, _MOVED))
         for node in nodes
         if node["node"] in awaited or (node["former_shards"] and not awaited)

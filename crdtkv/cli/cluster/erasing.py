@@ -11,6 +11,9 @@ from crdtkv.cli.session import is_embedded, with_client
 from crdtkv.config.loader import load
 from crdtkv.operations.erasure import STATUS_TIMEOUT_S, Erasing
 
+#: Half of it is for two searches of all entries, which may take a day each at 1 TB. A second run starts them over.
+WAIT_S = 7 * DAY_S
+
 
 def register(app: typer.Typer) -> None:
     """Add the verb."""
@@ -21,7 +24,7 @@ def erase(
     ignore_expired: Annotated[
         bool, typer.Option("--ignore-expired", help="Do not search entries for expired values and removed members.")
     ] = False,
-    wait: Wait = DAY_S,
+    wait: Wait = WAIT_S,
     config: ConfigFile = CONFIG,
     json_output: Json = False,
 ) -> None:

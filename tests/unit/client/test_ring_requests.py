@@ -70,6 +70,12 @@ async def test_only_a_change_without_progress_is_given_up(waited, copied):
     assert await waited(HEAVIER, [*statuses, DONE], stalled_s=60) == bool(copied)
 
 
+async def test_a_change_that_waits_for_the_trees_of_another_node_makes_progress(waited):
+    source = FILLING | {"ring_change": FILLING["ring_change"] | {"waits_for": ["b"]}}
+    statuses = [source | {"backlogs": {"tree_build": {"items": 50 - number}}} for number in range(50)]
+    assert await waited(HEAVIER, [*statuses, DONE], stalled_s=60)
+
+
 @pytest.mark.parametrize("other", [IDLE | {"former_shards": 5}, FILLING, None])
 async def test_a_change_that_never_began_is_not_said_to_continue(waited, other):
     with pytest.raises(InvalidRequest, match="not started"):
