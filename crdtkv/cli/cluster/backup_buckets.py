@@ -10,7 +10,7 @@ from crdtkv.backup.bucket_plan import BucketPlan, plan_buckets
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.outdated import outdated_in
 from crdtkv.backup.refusing import change_restores
-from crdtkv.backup.restoring import check_version
+from crdtkv.backup.restoring import check_version, disks_in
 from crdtkv.cli.output import complain
 from crdtkv.client.client import Client
 from crdtkv.client.internal import executor_of
@@ -32,11 +32,13 @@ async def restore_buckets(
     selected: list[str],
     may_relocate: bool,
     refuses: bool,
+    distant: Statuses,
     clients: dict[str, Client],
 ) -> BucketsSince:
     """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused.
 
-    If it `refuses`, those that are rebuilt from nothing refuse applications from now on.
+    If it `refuses`, those that are rebuilt from nothing refuse applications from now on. The `distant` data centers
+    are running, so they follow changes of buckets, and are not left out (`operations.distant_restore`).
     """
     check_version(clients, max(node.cluster_version for node in backup.nodes))
     saved = {name: bucket for name, bucket in backup.buckets.items() if name in selected or not selected}
@@ -50,7 +52,8 @@ async def restore_buckets(
     if not has_catalog:  # the keys of the others fail
         saved = {name: bucket for name, bucket in saved.items() if name in live}
     # A change waits for every data center, so without one it would leave a bucket paused.
-    may_alter = has_catalog and has_new_disks(backup, clients) and len(clients) == len(cluster.datacenters)
+    running = {*clients, *distant}
+    may_alter = has_catalog and has_new_disks(backup, clients, distant) and len(running) == len(cluster.datacenters)
     plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
     for note in plan.notes:
         complain(note)
@@ -62,7 +65,7 @@ async def restore_buckets(
         )
     # A data center that is left out of a waiting cluster must not mistake itself for one that the others have filled.
     is_awaited = any(restores_from(node.restores).awaits_all for node in nodes)
-    if refuses or (is_awaited and len(clients) < len(cluster.datacenters)):
+    if refuses or (is_awaited and len(running) < len(cluster.datacenters)):
         created = plan.create.keys() - backup.omitted_buckets
         rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}
         holders = {name: plan.create[name]["datacenters"] for name in created}
@@ -71,7 +74,7 @@ async def restore_buckets(
             (datacenter, name)
             for name in holders
             for datacenter in holders[name] or cluster.datacenters
-            if datacenter not in clients
+            if datacenter not in running
         ]
         await _refuse_applications(created, rebuilt, left_out, clients)
     await _carry_out(plan, clients)
@@ -81,7 +84,8 @@ async def restore_buckets(
     has_intents = all(features_of(node.cluster_version).intents for node in backup.nodes)
     may_have_forked = len(_same_disks(backup, clients)) < 2
     anew = frozenset(dropped if is_same else saved)
-    outdated = frozenset(outdated_in(await statuses_of(clients), saved.keys() - (anew - ended), backup.made_at_s))
+    statuses = await statuses_of(clients) | distant
+    outdated = frozenset(outdated_in(statuses, saved.keys() - (anew - ended), backup.made_at_s))
     restored, is_sole = anew.intersection(ended, live), len(backup.nodes) == 1
     lacked = _forgotten_ms(backup, saved.keys() - (anew - restored), restored)
     return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, lacked)
@@ -123,9 +127,9 @@ async def serve_again(
         complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
 
 
-def has_new_disks(backup: "Backup", clients: dict[str, Client]) -> bool:
+def has_new_disks(backup: "Backup", clients: dict[str, Client], distant: Statuses) -> bool:
     """Return whether no node still has the disk that it had at the time of a backup."""
-    return not _same_disks(backup, clients)
+    return not _same_disks(backup, clients) and backup.disks.isdisjoint(disks_in(distant).values())
 
 
 def _same_disks(backup: "Backup", clients: dict[str, Client]) -> set[str]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
-from crdtkv.admin.findings import answering
+from crdtkv.admin.findings import Statuses, answering
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.leftovers import leftovers_in, stored_in
@@ -39,7 +39,8 @@ from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.features import features_of
 from crdtkv.ids import Key, check_name
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
-from crdtkv.operations.survey import connected
+from crdtkv.operations.distant_restore import DistantRestore, Read
+from crdtkv.operations.survey import ask_everybody, connected, distant_in
 from crdtkv.ring.shards import Placement
 from crdtkv.transfer import cluster_time
 from crdtkv.transfer.tally import Tally
@@ -86,31 +87,43 @@ def restore(
     Puts and deletes since the backup stay, and count as superseded; to get the old values back, use `backup undelete`.
     Other changes are merged: sets unite and counters add up. Keys whose tombstones were collected come back, and are
     listed as uncertain.
+
+    If only NATS connects the data centers, run the command in each of them in turn: it exits with 1 while another one
+    waits for that.
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
-    datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
+    refuses = not (online or prefix)
+    # Before a long download. A distant data center that may neither stop serving nor be waited for counts as down.
+    datacenters, distant = asyncio.run(_available(cluster, allow_incomplete, refuses or not allow_incomplete))
+    others = _begun(cluster, datacenters, {} if dry_run else distant)
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
     purpose = _run(cluster, datacenters, _rebuilding)
     held = partial(_tell_held, cluster, datacenters, selected, os.fsencode(prefix))
     data = opened(places, name, cache, allow_incomplete, at, selected, purpose, os.fsencode(prefix), held)
     with cluster_time.following(clock), data as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
-        find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
+        find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix), distant)
         outdated = _run(cluster, datacenters, find_outdated)
         _warn(cluster, backup, outdated.values())
         if dry_run:
             _show_dry_run(outdated, json_output)
             return
         if outdated and not allow_outdated:
-            _run(cluster, datacenters, partial(_check_consent, cluster, backup, outdated))
-        refuses = not (online or prefix)
+            _run(cluster, datacenters, partial(_check_consent, cluster, backup, outdated, distant))
         since = _run(
-            cluster, datacenters, partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses)
+            cluster,
+            datacenters,
+            partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses, distant),
         )
         placements = with_live_buckets(cluster, datacenters[0]).placements
-        copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
-        task = [copies, sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])]
-        noted = RestoreProgress(state_directory(), task, complain, not restart)
+        read: Read = partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True)
+        if distant:
+            read = _run(
+                cluster,
+                datacenters,
+                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge, refuses),
+            )
+        noted = _progress_of(backup, [sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])], restart)
         listed = ListedKeys(state_directory(), cluster, ["restore", sorted(selected), prefix], complain)
         listed.repeat()
         sets_aside, doubts = partial(_set_aside, listed.add), partial(_doubt, listed.add)
@@ -126,7 +139,7 @@ def restore(
                 is_older = any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
                 if is_older and since.has_intents:  # the horizons of earlier releases are only estimates
                     noted.note_older_data()
-                await work.resume(partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True), noted)
+                await work.resume(read, noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
                 check_same_disks(disks_in(statuses), await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
@@ -136,22 +149,12 @@ def restore(
                 return work.set_aside
 
             set_aside = _run(cluster, datacenters, restore_keys)
-        for one in _run(cluster, datacenters, find_outdated).values():  # collection has gone on meanwhile
-            if outdated.get(one.bucket) != one:
-                outdated[one.bucket] = one
-                complain(str(one))
-    merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
-    report(
-        json_output,
-        time.monotonic() - began,
-        tally.counts,
-        restored=merged,
-        set_aside=set_aside,
-        outdated_buckets=_fields(outdated),
-    )
-    _advise(set_aside, tally)
-    exit_on_failures(tally)
+        is_done = not distant or _run(cluster, datacenters, others.hand_over)
+        _note_outdated(outdated, _run(cluster, datacenters, find_outdated))  # collection has gone on meanwhile
+    _report(json_output, time.monotonic() - began, tally, set_aside, outdated)
     listed.forget()
+    if not (is_done or allow_incomplete):
+        raise typer.Exit(EXIT_NO)
 
 
 def abandon(
@@ -181,6 +184,32 @@ def abandon(
         raise typer.Exit(EXIT_NO)
 
 
+def _begun(cluster: ClusterConfig, datacenters: list[str], distant: Statuses) -> DistantRestore:
+    others = DistantRestore(cluster, distant, complain)
+    if distant:
+        _run(cluster, datacenters, others.begin)
+    return others
+
+
+def _progress_of(backup: "Backup", task: list[object], restart: bool) -> RestoreProgress:
+    copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
+    return RestoreProgress(state_directory(), [copies, *task], complain, not restart)
+
+
+def _note_outdated(known: dict[str, Outdated], found: dict[str, Outdated]) -> None:
+    for one in found.values():
+        if known.get(one.bucket) != one:
+            known[one.bucket] = one
+            complain(str(one))
+
+
+def _report(json_output: bool, took_s: float, tally: Tally, set_aside: int, outdated: dict[str, Outdated]) -> None:
+    merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
+    report(json_output, took_s, tally.counts, restored=merged, set_aside=set_aside, outdated_buckets=_fields(outdated))
+    _advise(set_aside, tally)
+    exit_on_failures(tally)
+
+
 def _advise(set_aside: int, tally: Tally) -> None:
     if set_aside:
         complain(
@@ -199,25 +228,30 @@ def _doubt(tell: Callable[[str], None], key: Key, reason: str) -> None:
     tell(f"uncertain: {key!r}: {reason}")
 
 
-async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[str]:
-    """Return the data centers that can take a restore: all, unless it `may_be_incomplete`.
+async def _available(
+    cluster: ClusterConfig, may_be_incomplete: bool, may_be_distant: bool
+) -> tuple[list[str], Statuses]:
+    """Return the data centers that can take a restore from here, and distant ones: all, unless it `may_be_incomplete`.
 
     Raises:
         NoNodeReachable: one cannot.
     """
     async with connected(cluster, cluster.datacenters) as clients:
         statuses = await statuses_of(clients)
+    is_any_missing = len(statuses) < len(cluster.datacenters)
+    distant = distant_in(await ask_everybody(cluster)) if is_any_missing and may_be_distant else {}
+    statuses |= distant
     problems = {name: f"no node of {name} answers" for name in cluster.datacenters if name not in statuses}
     for name, nodes in statuses.items():
         if any(node and node.lost_shards for node in nodes.values()):
             problems[name] = f"{name} has shards with no intact replica: first run `crdtkv accept-loss --dc {name}`"
-    available = [name for name in cluster.datacenters if name not in problems]
+    available = [name for name in cluster.datacenters if name not in problems and name not in distant]
     if problems and not (available and may_be_incomplete):
         advice = ["to restore into the other data centers, pass --allow-incomplete"] if available else []
         raise NoNodeReachable("; ".join([*problems.values(), *advice]))
     for problem in problems.values():
         complain(f"{problem}; restoring without it")
-    return available
+    return available, {name: nodes for name, nodes in distant.items() if name not in problems}
 
 
 async def _rebuilding(clients: dict[str, Client]) -> Purpose:
@@ -242,9 +276,9 @@ def _tell_held(
 
 
 async def _outdated(
-    backup: "Backup", selected: list[str], prefix: bytes, clients: dict[str, Client]
+    backup: "Backup", selected: list[str], prefix: bytes, distant: Statuses, clients: dict[str, Client]
 ) -> dict[str, Outdated]:
-    found = outdated_in(await statuses_of(clients), selected or backup.buckets, backup.made_at_s)
+    found = outdated_in(await statuses_of(clients) | distant, selected or backup.buckets, backup.made_at_s)
     return with_live_keys(found, backup.read(found, prefix))
 
 
@@ -282,12 +316,12 @@ def _fields(outdated: dict[str, Outdated]) -> list[dict[str, Any]]:
 
 
 async def _check_consent(
-    cluster: ClusterConfig, backup: "Backup", outdated: Iterable[str], clients: dict[str, Client]
+    cluster: ClusterConfig, backup: "Backup", outdated: Iterable[str], distant: Statuses, clients: dict[str, Client]
 ) -> None:
     """Refuse outdated buckets that have their own grace period, unless the cluster is a new one."""
     live = await live_buckets(next(iter(clients.values())), cluster)
     refused = [name for name in outdated if name in live and live[name].gc_grace_s is not None]
-    if refused and not has_new_disks(backup, clients):
+    if refused and not has_new_disks(backup, clients, distant):
         raise InvalidRequest(
             f"nothing was restored, because deleted keys could come back in bucket {', '.join(refused)}: "
             "select the other buckets with --bucket, or pass --allow-outdated"

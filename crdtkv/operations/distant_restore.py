@@ -1,0 +1,285 @@
+"""`DistantRestore`: what a restore does about the data centers that it reaches only through NATS (`survey`).
+
+It can neither read nor write there, and restored keys get there only by a comparison, which may take days. A put or
+delete there would meanwhile be concurrent with the backed-up value, and bring it back. So each run takes these steps:
+
+1. It compares its data centers with the distant ones, and so gets what they have, earlier runs included.
+2. It looks for keys that the restore would change. The distant holders of their buckets are told, by the notes of
+   `ring.restores`, to refuse applications. A second comparison then fetches their last writes.
+3. It restores, and starts the comparison that sends the keys.
+
+The same command in a distant data center then finds nothing to change, and ends the refusal. It also restores the
+buckets that the first run could not reach.
+
+Only one run may change a bucket: two would each grant the rights of a bounded counter. So the notes of a run have a
+higher count than all earlier ones of their bucket, and a data center that waits under the highest changes nothing.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from crdtkv.admin.findings import Statuses, answering, lowest_version
+from crdtkv.admin.lag import comparisons_left
+from crdtkv.admin.node_status import NodeStatus, parsed
+from crdtkv.backup.later_writes import BucketsSince, Compared, are_unrelated, compare_in, has_ended
+from crdtkv.backup.pages import Page, pages_of
+from crdtkv.backup.refusing import change_restores, level_for
+from crdtkv.backup.restored_rights import granted_in
+from crdtkv.backup.restoring import KEYS_AT_ONCE, PAGES_AT_ONCE, RESTORE_S
+from crdtkv.client.client import Client
+from crdtkv.client.for_each import for_each
+from crdtkv.config.model import ClusterConfig
+from crdtkv.crdt.bounded_counter import BoundedCounter
+from crdtkv.crdt.entry import Entry
+from crdtkv.errors import InvalidRequest, NoNodeReachable
+from crdtkv.features import version_with
+from crdtkv.ids import parse_identity
+from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, ask_everybody
+from crdtkv.ring.restores import Missed, restores_from
+from crdtkv.ring.shards import Placement, Shards
+
+if TYPE_CHECKING:
+    from crdtkv.backup.backup_files import Backup
+
+_TELL_EVERY_S = 10.0
+
+Clients = Mapping[str, Client]
+Placements = Mapping[str, Placement]
+#: Returns the identities and entries of a backup from a storage key on.
+Read = Callable[[bytes], Iterable[tuple[bytes, Entry]]]
+
+
+class DistantRestore:
+    """One restore beside the `distant` data centers. `tell` takes notes for the operator."""
+
+    def __init__(self, config: ClusterConfig, distant: Collection[str], tell: Callable[[str], None]) -> None:
+        self._config = config
+        self._distant = sorted(distant)
+        self._buckets: list[str] = []
+        #: The distant data centers that alone store a new bucket, each with that bucket.
+        self._owed: list[tuple[str, str]] = []
+        self._tell = tell
+        #: The notes about the data centers of this run whose buckets were being served when it began.
+        self._settled: set[Missed] = set()
+
+    async def begin(self, clients: Clients) -> None:
+        """Take the first step, and note which earlier restores are over, before this one changes any bucket."""
+        statuses = await ask_everybody(self._config)
+        states = [(dc, restores_from(node.restores)) for dc, _, node in answering(statuses) if dc in clients]
+        notes = [(note, state) for dc, state in states for note in state.missed if note.datacenter == dc]
+        self._settled = {note for note, state in notes if note.bucket not in state.begun}
+        await self._compare(clients)
+
+    async def prepare(
+        self,
+        backup: "Backup",
+        selected: list[str],
+        prefix: bytes,
+        placements: Placements,
+        since: BucketsSince,
+        merges_all: bool,
+        may_refuse: bool,
+        clients: Clients,
+    ) -> Read:
+        """Take the second step; return what reads the entries that this run restores.
+
+        Raises:
+            InvalidRequest, NoNodeReachable: no key may be restored; the text says why.
+        """
+        self._buckets = sorted({*(selected or backup.buckets)}.difference(backup.omitted_buckets, since.emptied))
+        skipped = await self._skipped(placements, clients)
+        if not prefix:  # such a restore leaves no record
+            self._owed = [(dc, name) for name in since.anew & {*skipped} for dc in self._holders(name, placements)]
+        wanted = [name for name in selected or backup.buckets if name not in skipped]
+
+        def read(start: bytes) -> Iterable[tuple[bytes, Entry]]:
+            return backup.read(wanted if skipped else selected, prefix, start, with_tombstones=True) if wanted else ()
+
+        if lacking := await self._lacking(read, placements, since, merges_all, clients):
+            version = max(node.cluster_version for node in backup.nodes)
+            await self._stop_serving(lacking, placements, version, may_refuse, clients)
+        return read
+
+    async def hand_over(self, clients: Clients) -> bool:
+        """Begin to send the restored keys; return whether no distant data center waits for a restore of them."""
+        await self._begin_comparisons(clients)
+        statuses = await ask_everybody(self._config)
+        states = [(dc, restores_from(node.restores)) for dc, _, node in answering(statuses) if dc in self._distant]
+        waiting = {*self._distant}.difference(dc for dc, _ in states)
+        for dc, state in states:
+            if any(state.refuses(one) or ((dc, one) in self._owed and one not in state.ended) for one in self._buckets):
+                waiting.add(dc)
+        if waiting:
+            self._tell(f"not done yet: now run the same restore in {', '.join(sorted(waiting))}")
+        return not waiting
+
+    async def _skipped(self, placements: Placements, near: Clients) -> list[str]:
+        """Return the buckets that only a run in a distant data center can restore.
+
+        Raises:
+            InvalidRequest: there are no others, and this run has no wait for them to end.
+        """
+        holders = {name: self._holders(name, placements) for name in self._buckets}
+        names = [name for name in self._buckets if holders[name] and not any(map(placements[name].includes, near))]
+        for name in names:
+            self._tell(f"skipping bucket {name}: only a restore in {' or '.join(holders[name])} reaches it")
+        if names and names == self._buckets:
+            nodes = [node for client in near.values() for node in parsed(await client.status()).values() if node]
+            if not any(name in node.restoring_buckets for node in nodes for name in names):
+                raise InvalidRequest("no key was restored: run the command in a data center that stores the buckets")
+        return names
+
+    async def _lacking(
+        self,
+        read: Read,
+        placements: Placements,
+        since: BucketsSince,
+        merges_all: bool,
+        clients: Clients,
+    ) -> set[str]:
+        """Return the buckets with a distant holder in which a restore of the entries from `read` would change keys."""
+        shared = {name for name in self._buckets if self._holders(name, placements)}
+        unchanged = {name for name in shared if any(map(placements[name].includes, clients))}
+        candidates = {*unchanged}
+
+        def entries() -> Iterator[tuple[bytes, Entry]]:
+            for found in read(b""):
+                if not unchanged:
+                    return
+                if parse_identity(found[0]).bucket in unchanged:
+                    yield found
+
+        async def examine(page: Page) -> None:
+            by_bucket: dict[str, dict[bytes, Entry]] = {}
+            for identity, entry in page.entries:
+                by_bucket.setdefault(parse_identity(identity).bucket, {})[identity] = entry
+            for bucket, saved in by_bucket.items():
+                for datacenter in filter(placements[bucket].includes, clients):
+                    if bucket in unchanged and await _would_change(clients[datacenter], saved, since, merges_all):
+                        unchanged.discard(bucket)
+
+        self._tell("looking for keys that the cluster lacks")
+        shards = Shards(next(iter(clients.values())).topology.partitions, placements)
+        await for_each(pages_of(entries(), shards), examine, PAGES_AT_ONCE)
+        return candidates - unchanged
+
+    async def _stop_serving(
+        self, buckets: Collection[str], placements: Placements, of_backup: int, may_refuse: bool, clients: Clients
+    ) -> None:
+        """Have the distant holders of some buckets refuse applications, and fetch their last writes.
+
+        Raises:
+            InvalidRequest: they may not or cannot, or a run in one of them is restoring such a bucket.
+            NoNodeReachable: they do not confirm it.
+        """
+        names, distant = ", ".join(sorted(buckets)), ", ".join(self._distant)
+        if not may_refuse:
+            raise InvalidRequest(
+                f"no key was restored: {distant} answers only through NATS, and would have to refuse applications for "
+                f"{names}. Run the command without --online and --prefix"
+            )
+        statuses = await ask_everybody(self._config)
+        if lowest_version(statuses) < max(of_backup, version_with("restores")):
+            raise InvalidRequest("no key was restored: first run `crdtkv upgrade` in every data center")
+        self._check_turn(buckets, statuses, clients)
+        notes = [
+            note for name in buckets for note in _notes_for(name, self._holders(name, placements), statuses, clients)
+        ]
+        await change_restores(clients, lambda known: known.noting(notes, ""))
+        self._tell(f"{distant} will refuse applications for {names}, until you run the same restore there")
+        until_s = time.monotonic() + FOLLOWED_WITHIN_S
+        while not all(_is_obeyed(note, statuses) for note in notes):
+            if time.monotonic() >= until_s:
+                raise NoNodeReachable(f"no key was restored, because {distant} has not confirmed that: retry")
+            await asyncio.sleep(LOOK_EVERY_S)
+            statuses = await ask_everybody(self._config)
+        self._check_turn(buckets, statuses, clients)  # a run there may have begun at the same time
+        await self._compare(clients)
+
+    def _holders(self, bucket: str, placements: Placements) -> list[str]:
+        return [*filter(placements[bucket].includes, self._distant)] if bucket in placements else []
+
+    def _check_turn(self, buckets: Collection[str], statuses: Statuses, clients: Clients) -> None:
+        for bucket in sorted(buckets):
+            for note in _latest_notes(bucket, statuses) - self._settled:
+                if note.datacenter in clients:
+                    raise InvalidRequest(
+                        f"no key was restored: {note.datacenter} waits for a restore of bucket {bucket} that began in "
+                        "another data center, and lacks keys of this backup. Finish that restore first, and use the "
+                        f"same backup here; or give it up with `crdtkv backup abandon --dc {note.datacenter}`"
+                    )
+
+    async def _begin_comparisons(self, clients: Clients) -> set[str]:
+        """Return the nodes that have begun. Raises `NoNodeReachable` if no node of a data center has."""
+        answers = [await client.repair(between=peer) for client in clients.values() for peer in self._distant]
+        if not all(any(nodes.values()) for nodes in answers):
+            raise NoNodeReachable(f"no node has begun the comparison with {', '.join(self._distant)}: retry")
+        return {name for nodes in answers for name in nodes if all(one.get(name, True) for one in answers)}
+
+    async def _compare(self, clients: Clients) -> None:
+        """Wait until the nodes here have exchanged all differences with a majority of the distant replicas."""
+        begun, tell_at_s = await self._begin_comparisons(clients), 0.0
+        while True:
+            nodes = {name: node for one in clients.values() for name, node in parsed(await one.status()).items()}
+            # A node that restarts goes on with its comparison, so it is waited for.
+            left = sum(self._comparisons_left(nodes[name]) for name in begun & nodes.keys())
+            if not left:
+                return
+            if time.monotonic() >= tell_at_s:
+                tell_at_s = time.monotonic() + _TELL_EVERY_S
+                self._tell(f"comparing with {', '.join(self._distant)}: {left:,} partition comparisons remaining")
+            await asyncio.sleep(LOOK_EVERY_S)
+
+    def _comparisons_left(self, node: NodeStatus | None) -> int:
+        return 1 if node is None else sum(comparisons_left(node, peer) for peer in self._distant)
+
+
+def _latest_notes(bucket: str, statuses: Statuses) -> set[Missed]:
+    """Return the notes with the highest count that any data center has about a bucket."""
+    states = [restores_from(node.restores) for _, _, node in answering(statuses)]
+    notes = {note for state in states for note in state.missed if note.bucket == bucket}
+    highest = max((note.times for note in notes), default=0)
+    return {note for note in notes if note.times == highest}
+
+
+def _notes_for(bucket: str, holders: list[str], statuses: Statuses, clients: Clients) -> list[Missed]:
+    """Return the notes that make holders wait. A resumed run keeps its own: a new topology would restart it."""
+    latest = _latest_notes(bucket, statuses)
+    times = max((note.times for note in latest), default=0)
+    earlier = [Missed(datacenter, bucket, times) for datacenter in holders]
+    if all(note.datacenter not in clients for note in latest) and all(_is_obeyed(one, statuses) for one in earlier):
+        return earlier
+    return [Missed(datacenter, bucket, times + 1) for datacenter in holders]
+
+
+def _is_obeyed(note: Missed, statuses: Statuses) -> bool:
+    """Return whether nodes of its data center answer, and all of them have a note and refuse its bucket."""
+    states = [restores_from(node.restores) for node in statuses[note.datacenter].values() if node is not None]
+    return bool(states) and all(note in state.missed and note.bucket in state.begun for state in states)
+
+
+async def _would_change(client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, merges_all: bool) -> bool:
+    """Return whether a restore would change any of these keys, which are of one bucket and partition."""
+    counters = [identity for identity, entry in saved.items() if entry.type_tag == BoundedCounter.type_tag]
+    merged = {identity: entry for identity, entry in saved.items() if entry.type_tag != BoundedCounter.type_tag}
+    found, changed = Compared.nothing(), set[bytes]()
+    if merged:
+        await compare_in(client, merged, since, merges_all, RESTORE_S, found)
+    for identity, entry in merged.items():
+        has_seen = identity in found.stored and found.seen.get(identity, entry.context).descends(entry.context)
+        if identity not in found.kept and (identity in found.behind if has_ended(entry) else not has_seen):
+            return True
+
+    async def examine(identity: bytes) -> None:
+        key, entry = parse_identity(identity), saved[identity]
+        counter = client.bucket(key.bucket).bcounter(key.key)
+        present = await counter.entry(consistency=level_for(client), timeout=RESTORE_S)
+        seen, has_value = present.context.seen, isinstance(entry.state, BoundedCounter) and entry.state.value
+        may_grant = since.has_intents and are_unrelated(seen, entry.context) and not granted_in(present.state)
+        if has_value and (not seen or may_grant):
+            changed.add(identity)
+
+    await for_each(counters, examine, min(KEYS_AT_ONCE, len(counters)))
+    return bool(changed)
