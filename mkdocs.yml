@@ -36,6 +36,7 @@ nav:
       - production.md
       - deploying.md
       - kubernetes.md
+      - separate-networks.md
       - security.md
       - streams.md
       - buckets.md
