@@ -56,6 +56,7 @@ RECONNECT_S = 30.0
 #: A node is named once the archive has waited so long for it.
 AWAITED_MS = 30_000
 _STOPPED = "the archive was stopped"
+_PAUSED = "paused, because of new or rolled-back disks in {}: once the data is back, run `backup create DESTINATION`"
 
 
 class Archiver:
@@ -231,7 +232,7 @@ class Archiver:
 
     def _is_paused(self, reports: Mapping[str, Report]) -> bool:
         rebuilt = self._rebuilt(reports.values())
-        self._tell("rebuilt", rebuilt, "{} has new disks: once its data is back, run `backup create DESTINATION`")
+        self._tell("rebuilt", rebuilt, _PAUSED)
         return bool(rebuilt)
 
     async def _stand_by(self, within_s: float | None) -> None:

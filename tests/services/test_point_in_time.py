@@ -159,7 +159,7 @@ async def test_applications_keep_what_they_were_acknowledged(server, tmp_path): 
         shutil.rmtree(old.directory)
         lost_s, waiting = time.time(), config.model_copy(update={"await_restore": True})
         new = await stack.enter_async_context(LocalCluster(waiting, tmp_path / "new"))
-        await eventually(lambda: asyncio.sleep(0, archiver.last_words(9)), lambda log: "has new disks" in log)
+        await eventually(lambda: asyncio.sleep(0, archiver.last_words(9)), lambda log: "rolled-back disks" in log)
         restored = await ended(await begin("restore", PLACE, "--at", "latest", cwd=new.directory))
         assert restored.code == 0, restored.err
         at_s = datetime.fromisoformat(re.findall(r"the data at (\S+Z)", restored.err)[0]).timestamp()
@@ -209,5 +209,5 @@ async def test_latest_stays_before_the_loss_of_the_only_data_center_of_a_bucket(
             LocalCluster(config, tmp_path / "new", datacenters=["eu"]),
             archiving(us, place, tmp_path / "archiver.log") as archiver,
         ):
-            await eventually(lambda: asyncio.sleep(0, archiver.last_words(9)), lambda log: "eu has new disks" in log)
+            await eventually(lambda: asyncio.sleep(0, archiver.last_words(9)), lambda log: "disks in eu:" in log)
             assert '"ada"' in (await run("export", place, "--at", "latest", "--bucket", "patients")).out

@@ -125,6 +125,17 @@ async def serve_again(
     names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
     if names:
         complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
+    _ask_for_backup(backup, clients)
+
+
+def _ask_for_backup(backup: "Backup", clients: dict[str, Client]) -> None:
+    """Name the last step of a recovery. An archiver cannot tell by itself when the lost data is back."""
+    saved = sorted({node.datacenter for node in backup.nodes} & clients.keys())
+    if renewed := [name for name in saved if not _same_disks(backup, {name: clients[name]})]:
+        complain(
+            f"the disks of {', '.join(renewed)} were replaced or rolled back. Unless this is a rehearsal, run "
+            "`crdtkv backup create DESTINATION` once all data is back: until then, an archiver may save no changes"
+        )
 
 
 def has_new_disks(backup: "Backup", clients: dict[str, Client], distant: Statuses) -> bool:

@@ -25,11 +25,12 @@ _ALWAYS_SHOWN = ("written", "unchanged", "exported")
 
 
 def progress_lines(line_of: Callable[..., str]) -> Callable[..., None]:
-    """Return a function that prints the line for its arguments on standard error, once per interval."""
-    due_s = time.monotonic() + LINE_EVERY_S
+    """Return a function that prints the line for its arguments on standard error, once per interval of its use."""
+    due_s = 0.0
 
     def tell(*figures: int) -> None:
         nonlocal due_s
+        due_s = due_s or time.monotonic() + LINE_EVERY_S
         if time.monotonic() >= due_s:
             due_s = time.monotonic() + LINE_EVERY_S
             complain(line_of(*figures))

@@ -288,6 +288,7 @@ class Story:
             self.oracle.must("create")
         self.machine.sleep(ARCHIVED_S * goes_forward)
         lost_s, backup = self.now_s, self.oracle.backups[-1]
+        logged = len(self.archiver.output["stderr"]) if self.archiver else 0
         for node in nodes:
             site.stop(node, 0)
         for one in put_back:
@@ -305,6 +306,8 @@ class Story:
             return windows["eu"] if key.bucket == "invoices" else max(windows.values())
 
         self.oracle.recovered("snapshots, then restore" if done else "snapshots", done, lost_s, window_of)
+        if done and self.archiver and "paused" in self.archiver.output["stderr"][logged:]:
+            assert "backup create" in done.output["stderr"], "the archiver has paused, and the restore does not say so"
         self.oracle.must("create")
 
     def _roll_forward(self, backup):
