@@ -11,7 +11,7 @@ from collections.abc import Callable
 from statistics import fmean
 from typing import Protocol
 
-from crdtkv.admin.node_status import Nodes, parsed
+from crdtkv.admin.node_status import Nodes, NodeStatus, parsed
 from crdtkv.autoscale.checked_change import CheckedChange, NoRoom, is_changing
 from crdtkv.autoscale.policy import Policy
 from crdtkv.autoscale.utilisation import measured
@@ -97,12 +97,12 @@ class Autoscaler:
         if silent := [name for name in in_ring if name not in use or nodes.get(name) is None]:
             self._complain(f"{', '.join(silent)}: no response; not scaling")
             return
-        spare, last = self._spare_in(config, nodes), sorted(members, key=lambda node: node.spare)[-1].name
+        spare, last = self._spare_in(config, nodes), self._last_of(members, nodes)
         join = leave = None
         if spare is not None:
             change = Change("join", spare.name, {spare.name: spare.weight}, ring_node(spare))
             join = await CheckedChange.planned(self._client, change, nodes)
-        if len(in_ring) > 1:
+        if last and len(in_ring) > 1:
             leave = await CheckedChange.planned(self._client, _Drain("leave", weights={last: 0.0}), nodes)
         step, reason = self._policy.decide(
             time.monotonic(),
@@ -114,7 +114,7 @@ class Autoscaler:
         )
         if step > 0 and spare and join:
             await self._join(spare.name, join, reason)
-        elif step < 0 and leave:
+        elif step < 0 and last and leave:
             self._say(f"{reason}: {last} leaves")
             self._leaving.add(last)
             await self._complete(leave)
@@ -122,26 +122,40 @@ class Autoscaler:
             self._complain(reason)
 
     async def _ring(self) -> tuple[list[str], Nodes]:
-        """Stop the nodes that have left; return those with a share of the ring, and all statuses."""
+        """Let the machines follow the ring; return the nodes with a share of it, and all statuses."""
         nodes = parsed(await self._client.status())
         told = max(filter(None, nodes.values()), key=lambda node: node.epoch, default=None)
         if told is None:
             raise NoNodeReachable("no node responds; not scaling")
-        self._leaving.update(told.leaving_nodes)  # as after a restart
-        for name in sorted(self._leaving - told.ring.keys()):
-            self._leaving.remove(name)  # a command that fails is reported once, and blocks no scaling
-            await self._machines.stop(name)
+        await self._follow(told, nodes)
         if told.ring_change:
             raise InvalidRequest(f"a ring change is in progress ({told.ring_change.change}); not scaling")
         return [name for name, weight in told.ring.items() if weight], nodes
 
+    async def _follow(self, told: NodeStatus, nodes: Nodes) -> None:
+        """Stop the nodes that have left; `told` is the one of the `nodes` with the newest ring."""
+        self._leaving.update(told.leaving_nodes)  # as after a restart
+        for name in sorted(self._leaving - told.ring.keys()):
+            self._leaving.remove(name)  # a command that fails is reported once, and blocks no scaling
+            await self._machines.stop(name)
+
     def _spare_in(self, config: ClusterConfig, nodes: Nodes) -> NodeConfig | None:
         """Return the node to join next. One that is still handing over its data is the last resort."""
-        taken = {node.name for node in self._client.topology.nodes if node.weight}
-        taken.update(*(node.taken_over for node in nodes.values() if node))
-        taken |= {name for name, at_s in self._failed_s.items() if time.monotonic() < at_s + STALLED_S}
-        spares = [node for node in config.nodes if node.name not in taken]
+        taken = self._taken(nodes)
+        spares = [node for node in config.nodes if node.name not in taken and not self._has_failed(node.name)]
         return min(spares, key=lambda node: node.name in self._leaving, default=None)
+
+    def _last_of(self, members: list[NodeConfig], nodes: Nodes) -> str | None:
+        """Return the node to leave next."""
+        return sorted(members, key=lambda node: node.spare)[-1].name
+
+    def _taken(self, nodes: Nodes) -> set[str]:
+        """Return the nodes that have a share, or get theirs back when they return."""
+        taken = {node.name for node in self._client.topology.nodes if node.weight}
+        return taken.union(*(node.taken_over for node in nodes.values() if node))
+
+    def _has_failed(self, name: str) -> bool:
+        return time.monotonic() < self._failed_s.get(name, -math.inf) + STALLED_S
 
     async def _join(self, name: str, join: CheckedChange, reason: str) -> None:
         try:

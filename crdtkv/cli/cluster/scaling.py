@@ -3,14 +3,19 @@
 Both measure how much of a core, or of the disk, the nodes use, and request ordinary changes of the ring.
 """
 
+import asyncio
+import time
 from collections.abc import Mapping
 from enum import StrEnum
+from pathlib import Path
 from statistics import fmean
 from typing import Annotated
 
 import typer
 
 from crdtkv.autoscale.autoscaler import Autoscaler, Commands
+from crdtkv.autoscale.scale_subresource import Scale, ScaleError
+from crdtkv.autoscale.stateful_set import PodAutoscaler, Pods
 from crdtkv.autoscale.utilisation import Use, measured
 from crdtkv.cli.arguments import seconds
 from crdtkv.cli.cluster.ring_changes import DryRun, Force, carry_out
@@ -21,7 +26,7 @@ from crdtkv.client.client import Client
 from crdtkv.client.ring_change import Change
 from crdtkv.config.loader import load
 from crdtkv.config.selection import only
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.ring.load_balance import TOLERANCE, ScalingRules, balanced, moved_share
 
 
@@ -110,15 +115,24 @@ def autoscale(
     ] = 600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
+    stateful_set: Annotated[
+        str, typer.Option(help="In a Kubernetes pod: start and stop nodes by scaling this StatefulSet.")
+    ] = "",
 ) -> None:
     """Add and remove nodes as the load and the data change.
 
     Runs until interrupted. Configured nodes that are not in the ring are the spares; the last node in the file is
-    removed first, beginning with those marked `spare`. Without --start, the spares must already be running.
+    removed first, beginning with those marked `spare`. Without --start or --stateful-set, the spares must already be
+    running.
     """
     if least > most:
         raise InvalidRequest(f"--min must not exceed --max ({most}), got {least}")
     rules = ScalingRules(least, most, target, up_after, down_after)
+    if stateful_set:
+        if start or stop:
+            raise InvalidRequest("--stateful-set excludes --start and --stop")
+        _scale_pods(stateful_set, rules, measure, config, dc)
+        return
 
     async def act(client: Client) -> None:
         await Autoscaler(client, rules, measure, Commands(start, stop), say, complain).run(
@@ -126,6 +140,25 @@ def autoscale(
         )
 
     with_client(config, dc, None, 5.0, act)
+
+
+def _scale_pods(name: str, rules: ScalingRules, measure: float, config: Path, dc: str | None) -> None:
+    configured = only(load(config), dc)
+    pods = Pods(Scale.in_this_pod(name), configured, say)
+
+    async def act(client: Client) -> None:
+        await PodAutoscaler(client, rules, measure, pods, say, complain).run(lambda: configured)
+
+    while True:
+        try:
+            return with_client(config, dc, None, 5.0, act)
+        except NoNodeReachable as error:  # nobody else starts the nodes
+            complain(str(error))
+        try:
+            asyncio.run(pods.start_first_ring())
+        except ScaleError as error:
+            complain(str(error))
+        time.sleep(measure)
 
 
 def _share(used: Use, by: Resource) -> float:
