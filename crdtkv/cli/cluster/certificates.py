@@ -160,6 +160,14 @@ def provision(
     overwrite: Overwrite = False,
     config: ConfigFile = CONFIG,
     directory: Directory = None,
+    helm_values: Annotated[
+        bool,
+        typer.Option(
+            "--helm-values",
+            help="Also write values.DC.yaml for the Helm chart among the bundles: the configuration, and the keys of "
+            "the data center, the --operator and each --client.",
+        ),
+    ] = False,
 ) -> None:
     """Create or renew certificates and NATS user lists.
 
@@ -169,10 +177,14 @@ def provision(
     """
     from crdtkv.security import authority
     from crdtkv.security.bundles import write_bundles
+    from crdtkv.security.helm_values import MOUNTED_AT, write_helm_values
 
     cluster, directory = _place(config, directory)
     if per_host and bundles is None:
         raise InvalidRequest("--per-host requires --bundles")
+    if helm_values:
+        _check_for_helm(bundles, per_host, operator or [], mounted_at in (None, MOUNTED_AT))
+        mounted_at = MOUNTED_AT
     datacenters = dc or list(cluster.datacenters)
     for name in datacenters:
         only(cluster, name)
@@ -186,10 +198,26 @@ def provision(
     if bundles is not None:
         for bundle in write_bundles(directory, cluster, datacenters, bundles, mounted_at, per_host):
             say(f"wrote {bundle}")
-    for one in authority.ending_users(directory):
+        if helm_values and operator:
+            for name in datacenters:
+                say(f"wrote {write_helm_values(bundles, config.read_text(), name, operator[0], client or ())}")
+    _warn_of_ending_users(directory)
+
+
+def _warn_of_ending_users(directory: Path) -> None:
+    from crdtkv.security.authority import ending_users
+
+    for one in ending_users(directory):
         assert one.principal is not None
         option = f"--{one.principal.role} {one.principal.name}"
         complain(f"warning: {one.file} expires on {one.expires:%Y-%m-%d}: to renew it, add {option}")
+
+
+def _check_for_helm(bundles: Path | None, per_host: bool, operators: list[str], is_mounted_as_usual: bool) -> None:
+    if bundles is None or len(operators) != 1:
+        raise InvalidRequest("--helm-values requires --bundles, and one --operator for the pods that act as one")
+    if per_host or not is_mounted_as_usual:
+        raise InvalidRequest("--helm-values excludes --per-host and another --mounted-at: the chart mounts the files")
 
 
 def _place(config: Path, directory: Path | None) -> tuple[ClusterConfig, Path]:

@@ -1,4 +1,5 @@
-# A pod for operators: kubectl exec deployment/client -- crdtkv status. Only here is the certificate of an operator.
+# Rendered from the Helm chart by deploy/helm/render-base.
+# A pod for operators: kubectl exec deployment/client -- crdtkv status. The nodes have no operator's certificate.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -12,22 +13,26 @@ spec:
     spec:
       serviceAccountName: crdtkv
       automountServiceAccountToken: false
-      enableServiceLinks: false
       terminationGracePeriodSeconds: 0
+      enableServiceLinks: false  # or the Service `crdtkv` would set variables CRDTKV_…, which the program may read
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch  # do not walk the whole disk at every start
         seccompProfile: { type: RuntimeDefault }
+      shareProcessNamespace: true  # as PID 1, a program would miss a SIGTERM that comes before it has a handler
       containers:
         - name: client
-          image: crdtkv:latest
-          imagePullPolicy: IfNotPresent
           command: [sleep, infinity]
           resources:
             requests: { cpu: 10m, memory: 64Mi }
             limits: { memory: 1Gi }
+          image: crdtkv:latest
+          imagePullPolicy: IfNotPresent
+          env:
+            - { name: XDG_STATE_HOME, value: /tmp }  # for the position of a restore
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,3 +1,4 @@
+# Rendered from the Helm chart by deploy/helm/render-base.
 # Drains of machines take one node at a time: with three replicas, two are a quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,3 +1,4 @@
+# Rendered from the Helm chart by deploy/helm/render-base.
 # TLS and certificates decide who may do what; these policies decide who can try. They hold only if the network plugin
 # enforces NetworkPolicy. If data centers are separate clusters, add the others' addresses as `ipBlock`: to the ingress
 # of `nats`, and to the egress of `nodes`.
@@ -24,7 +25,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: crdtkv }
         - namespaceSelector:
             matchExpressions:
-              - { key: kubernetes.io/metadata.name, operator: In, values: [crdtkv-eu, crdtkv-us, crdtkv-ap] }
+              - { key: kubernetes.io/metadata.name, operator: In, values: [crdtkv-ap, crdtkv-eu, crdtkv-us] }
           podSelector:
             matchLabels: { app.kubernetes.io/name: crdtkv-client }
       ports:
@@ -39,7 +40,7 @@ spec:
     - to:
         - namespaceSelector:
             matchExpressions:
-              - { key: kubernetes.io/metadata.name, operator: In, values: [crdtkv-eu, crdtkv-us, crdtkv-ap] }
+              - { key: kubernetes.io/metadata.name, operator: In, values: [crdtkv-ap, crdtkv-eu, crdtkv-us] }
           podSelector:
             matchLabels: { app.kubernetes.io/name: nats, app.kubernetes.io/component: nats }
       ports:
@@ -65,7 +66,7 @@ spec:
     - from:
         - namespaceSelector:
             matchExpressions:
-              - { key: kubernetes.io/metadata.name, operator: In, values: [crdtkv-eu, crdtkv-us, crdtkv-ap] }
+              - { key: kubernetes.io/metadata.name, operator: In, values: [crdtkv-ap, crdtkv-eu, crdtkv-us] }
           podSelector:
             matchExpressions:
               - { key: app.kubernetes.io/name, operator: In, values: [crdtkv, crdtkv-client] }

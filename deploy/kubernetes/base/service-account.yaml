@@ -1,3 +1,4 @@
+# Rendered from the Helm chart by deploy/helm/render-base.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

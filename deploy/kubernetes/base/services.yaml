@@ -1,3 +1,4 @@
+# Rendered from the Helm chart by deploy/helm/render-base.
 # Gives every node its name, <pod>.nodes.<namespace>.svc.cluster.local, as datacenters.yaml has it.
 apiVersion: v1
 kind: Service

@@ -1,3 +1,4 @@
+# Rendered from the Helm chart by deploy/helm/render-base.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,8 +18,8 @@ spec:
     spec:
       serviceAccountName: crdtkv
       automountServiceAccountToken: false
-      enableServiceLinks: false  # or the Service `crdtkv` would set variables CRDTKV_…, which the program may read
       terminationGracePeriodSeconds: 30  # on SIGTERM a node drains, for 5 s at most
+      enableServiceLinks: false  # or the Service `crdtkv` would set variables CRDTKV_…, which the program may read
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -26,6 +27,7 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch  # do not walk the whole disk at every start
         seccompProfile: { type: RuntimeDefault }
+      shareProcessNamespace: true  # as PID 1, a program would miss a SIGTERM that comes before it has a handler
       topologySpreadConstraints:  # apart if possible; a node in a bad place is better than none
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -39,7 +41,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: crdtkv }
       containers:
         - name: node
-          image: crdtkv:latest  # an overlay's `images` says which; see README.md
+          image: crdtkv:latest
           imagePullPolicy: IfNotPresent
           args: [node, $(POD_NAME), --listen, 0.0.0.0, --data, /var/lib/crdtkv]
           env:
@@ -67,9 +69,12 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6  # a slow disk is no reason to restart; a loop that hangs for a minute is
-          resources:
-            requests: { cpu: 500m, memory: 1Gi }  # a node's memory budget is half of the limit
-            limits: { memory: 2Gi }
+          resources:  # a node's memory budget is half of the limit
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -86,7 +91,7 @@ spec:
           secret: { secretName: certificates, defaultMode: 0440 }
         - name: tmp
           emptyDir: {}
-  volumeClaimTemplates:  # the cluster's default storage class; it must be a disk that keeps what it has fsynced
+  volumeClaimTemplates:  # the storage class must be a disk that keeps what it has fsynced
     - metadata:
         name: data
       spec:

@@ -1,0 +1,5 @@
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: crdtkv
+automountServiceAccountToken: false  # a node never calls the Kubernetes API

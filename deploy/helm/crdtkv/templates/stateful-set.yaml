@@ -1,0 +1,95 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- if .Values.kustomizeBase }}
+  name: datacenter  # an overlay puts the data center's name here: pods have the names of their nodes, eu-0, eu-1, …
+  {{- else }}
+  name: {{ quote .Values.datacenter }}
+  {{- end }}
+spec:
+  serviceName: nodes
+  {{- /* A release has no `replicas`: they are the autoscaler's, and an upgrade or a rollback must not reset them. */}}
+  {{- if .Values.kustomizeBase }}
+  replicas: {{ (include "crdtkv.bounds" . | fromYaml).first }}  # as many as datacenters.yaml has nodes; see README.md before you change it
+  {{- end }}
+  podManagementPolicy: Parallel  # a node is ready when linked to others: one by one, the first would wait forever
+  updateStrategy:
+    type: RollingUpdate  # one at a time; the next one when the last is ready
+  minReadySeconds: 5
+  selector:
+    matchLabels: { app.kubernetes.io/name: crdtkv }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: crdtkv }
+      {{- include "crdtkv.restartWithConfig" . }}
+    spec:
+      serviceAccountName: crdtkv
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 30  # on SIGTERM a node drains, for 5 s at most
+      {{- include "crdtkv.pod" . | nindent 6 }}
+      topologySpreadConstraints:  # apart if possible; a node in a bad place is better than none
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: crdtkv }
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: crdtkv }
+      containers:
+        - name: node
+          image: {{ .Values.image }}
+          imagePullPolicy: {{ .Values.imagePullPolicy }}
+          args: [node, $(POD_NAME), --listen, 0.0.0.0, --data, /var/lib/crdtkv]
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: CRDTKV_CONFIG
+              value: /etc/crdtkv/datacenters.yaml
+          ports:
+            - { name: node, containerPort: 7400 }
+            - { name: http, containerPort: 7480 }
+          # Up to ten minutes to open a large store, and at its very first start to find NATS. Not /readyz: a node that
+          # is being filled may wait for longer, and a restart would set it back.
+          startupProbe:
+            httpGet: { path: /healthz, port: http }
+            periodSeconds: 2
+            failureThreshold: 300
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: { path: /healthz, port: http }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6  # a slow disk is no reason to restart; a loop that hangs for a minute is
+          resources:  # a node's memory budget is half of the limit
+            {{- toYaml .Values.resources | nindent 12 }}
+          {{- include "crdtkv.confined" . | nindent 10 }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/crdtkv }
+            - { name: datacenters, mountPath: /etc/crdtkv, readOnly: true }
+            - { name: certificates, mountPath: /etc/crdtkv-certificates, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - name: datacenters
+          configMap: { name: datacenters }
+        - name: certificates
+          secret: { secretName: certificates, defaultMode: 0440 }
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:  # the storage class must be a disk that keeps what it has fsynced
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }
