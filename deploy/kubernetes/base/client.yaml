@@ -26,13 +26,13 @@ spec:
       containers:
         - name: client
           command: [sleep, infinity]
+          env:
+            - { name: XDG_STATE_HOME, value: /tmp }  # for the position of a restore
           resources:
             requests: { cpu: 10m, memory: 64Mi }
             limits: { memory: 1Gi }
           image: crdtkv:latest
           imagePullPolicy: IfNotPresent
-          env:
-            - { name: XDG_STATE_HOME, value: /tmp }  # for the position of a restore
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

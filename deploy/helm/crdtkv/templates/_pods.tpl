@@ -41,10 +41,6 @@ securityContext:
 {{- $secret := and .backups $values.backup.envSecret }}
     image: {{ $values.image }}
     imagePullPolicy: {{ $values.imagePullPolicy }}
-    {{- if .backups }}
-    env:
-      - { name: XDG_STATE_HOME, value: /tmp }  # for the position of a restore
-    {{- end }}
     {{- with $secret }}
     envFrom:
       - secretRef: { name: {{ quote . }} }

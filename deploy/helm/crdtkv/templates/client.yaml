@@ -18,6 +18,11 @@ spec:
       containers:
         - name: client
           command: [sleep, infinity]
+          env:
+            - { name: XDG_STATE_HOME, value: /tmp }  # for the position of a restore
+            {{- if not .Values.kustomizeBase }}
+            - { name: CRDTKV_DC, value: {{ quote .Values.datacenter }} }
+            {{- end }}
           resources:
             requests: { cpu: 10m, memory: 64Mi }
             limits: { memory: 1Gi }
