@@ -82,7 +82,7 @@ night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NI
 	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
 	  '$(PYTEST) -n2 tests/simulation/test_recovery.py' '$(BIN)/python -m tests.simulation.recovery --runs 300' \
 	  '$(BIN)/python -m tests.simulation.gateway --runs 200' \
-	  $(foreach stage,models services upgrade long kubernetes,'env -u CRDTKV_NIGHT .ci/run tools $(stage)') \
+	  $(foreach stage,models services upgrade long kubernetes benchmarks,'env -u CRDTKV_NIGHT .ci/run tools $(stage)') \
 	  'env -u CRDTKV_NIGHT .ci/run tools containers compiled'
 
 # Each set of requirements includes the smaller ones.
