@@ -205,7 +205,7 @@ def test_the_document_of_a_first_start_changes_nothing(kept):
 
 async def test_a_restore_of_other_buckets_leaves_a_lost_one_as_it_is(monkeypatch):
     monkeypatch.setattr(backup_buckets, "change_restores", changed := AsyncMock(return_value=[]))
-    backup = SimpleNamespace(omitted_buckets=[BUCKET], unrestored=list)
+    backup = SimpleNamespace(omitted_buckets=[BUCKET], unrestored=list, nodes=[])
     await backup_buckets.serve_again(backup, ["default"], False, SimpleNamespace(emptied=(), anew=()), set(), {})
     _, change = changed.call_args.args
     assert change(Restores(unfilled=(BUCKET,))) == Restores(unfilled=(BUCKET,))
