@@ -5,8 +5,9 @@ from functools import cache
 
 import pytest
 
-from crdtkv.autoscale import moves, policy
+from crdtkv.autoscale import policy
 from crdtkv.autoscale.moves import move_to, room_of
+from crdtkv.node.ownership import space
 from crdtkv.ring.load_balance import ScalingRules
 from crdtkv.server.disk_forecast import hours_left
 
@@ -40,7 +41,7 @@ def month(data, daily_growth, peak_cores, size=3):
 
 @pytest.fixture(autouse=True)
 def _rings_are_built_once(monkeypatch):
-    for module, name in ((moves, "HashRing"), (moves, "ring_after"), (statuses, "HashRing")):
+    for module, name in ((space, "HashRing"), (space, "ring_after"), (statuses, "HashRing")):
         monkeypatch.setattr(module, name, cache(getattr(module, name)))
 
 
