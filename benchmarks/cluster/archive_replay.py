@@ -1,11 +1,13 @@
 """How long the archived changes of a busy service take to restore, and how much temporary space they need.
 
 The service has 100 million records of 1 KB, and a board of a million members. Each second, it overwrites 500 records,
-creates 500 keys that expire after 30 minutes, and makes 100 increments. Its changes are generated, and appended to the
-archive of an empty cluster much faster than a cluster could make them. `backup restore` then loads them into one node.
-The records that did not change are not in the backup, so the time to restore those is not included. Requires Linux.
+creates 500 keys that expire, and makes 100 increments. Their TTL is a 48th of the period, as 30 minutes are of a day.
 
-Run: python benchmarks archive_replay [--minutes 60] [--members 1000000]
+The changes are generated, and appended to the archive of an empty cluster much faster than a cluster could make them.
+`backup restore` then loads them into one node. The records that did not change are not in the backup, so the time to
+restore those is not included. The board is, although a day would restore it only once. Requires Linux.
+
+Run: python benchmarks archive_replay [--minutes 15] [--members 1000000]
 """
 
 import argparse
@@ -42,14 +44,15 @@ from crdtkv.local.processes import crdtkv_command
 from crdtkv.wire.codec import BUS_VERSION, encode_frame
 from crdtkv.wire.datacenter_messages import GeoBatch
 
-RECORDS, TTL_S, ROUND_S, PER_MESSAGE = 100_000_000, 1800, 2, 10
+RECORDS, ROUND_S, PER_MESSAGE = 100_000_000, 2, 10
 ACTOR = actor_name("eu-1", 1)
 
 
 class Service:
     """The changes as a node publishes them. Only expiries lie ahead of `began_ms`, so no node holds a write back."""
 
-    def __init__(self, members: int, began_ms: int) -> None:
+    def __init__(self, members: int, began_ms: int, ttl_s: int) -> None:
+        self._ttl_s = ttl_s
         self._began_ms = began_ms
         self._players = [cbor.encode(str(uuid.uuid4())) for _ in range(members)]
         self._boards: dict[int, Entry] = {}
@@ -64,12 +67,12 @@ class Service:
 
     def second(self, number: int) -> Iterator[list[object]]:
         """Yield the rows of one second, with the removals of the keys that have expired."""
-        expiry = from_wall_ms(self._began_ms + 1000 * (number + TTL_S))
+        expiry = from_wall_ms(self._began_ms + 1000 * (number + self._ttl_s))
         for serial in range(500):
             yield [0, _key(f"record:{random.randrange(RECORDS)}"), self._put(2 + number).to_bytes()]
             yield [0, _key(f"session:{number:016}{serial:020}"), self._put(1, expiry).to_bytes()]
-            if number >= TTL_S:
-                yield [0, _key(f"session:{number - TTL_S:016}{serial:020}"), self._removed]
+            if number >= self._ttl_s:
+                yield [0, _key(f"session:{number - self._ttl_s:016}{serial:020}"), self._removed]
         for player in random.choices(self._players, k=100):
             yield self._increment(player)
 
@@ -102,7 +105,7 @@ def extend_archive(place: Path, members: int, seconds: int) -> None:
     (archive,) = archives_at(Directory(place))
     writer, ledger = ArchiveWriter(archive), archive.ledger()
     began_ms, ledger.run = ledger.last_ms + 1, "ff"
-    service = Service(members, began_ms)
+    service = Service(members, began_ms, seconds // 48)
     for second in range(0, seconds, ROUND_S):
         at_ms = began_ms + 1000 * second
         if second % 3600 == 0:
@@ -158,7 +161,7 @@ async def measure(directory: Path, members: int, seconds: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--minutes", type=float, default=60)
+    parser.add_argument("--minutes", type=float, default=15)
     parser.add_argument("--members", type=int, default=1_000_000)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="crdtkv-archive-") as directory:
