@@ -1,5 +1,6 @@
 """A survey keeps a row only for keys that may show something, in whatever order their versions come."""
 
+from contextlib import nullcontext
 from functools import reduce
 from itertools import permutations
 
@@ -8,8 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.archive.messages import Archived
+from crdtkv.backup import needed_keys
 from crdtkv.backup.merged_changes import MergedChanges
 from crdtkv.backup.needed_keys import NeededKeys, is_mostly_over, is_over
+from crdtkv.backup.replay import _MostlyOver, _while_mostly_live
 from crdtkv.backup.scratch_rows import scratch_rows
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
@@ -84,6 +87,19 @@ def test_merged_changes_are_mostly_over_if_ended_keys_take_most_bytes(live, expe
             entry = WRITTEN if number < live else DELETED
             changes.add(Archived(identity_of("default", "register", f"k{number}"), entry.to_bytes()), 1)
         assert is_mostly_over(merged, NOW) == expected
+
+
+@pytest.mark.parametrize(("last", "is_given_up"), [(DELETED, True), (WRITTEN, False)])
+def test_a_merge_is_given_up_soon_after_ended_keys_have_filled_their_allowance(last, is_given_up, monkeypatch):
+    monkeypatch.setattr(needed_keys, "UNSURVEYED_BYTES", 64 << 10)
+    keys = [identity_of("default", "register", f"job:{number:0200}") for number in range(1000)]
+    jobs = [(Archived(key, entry.to_bytes()), 1) for key in keys for entry in (WRITTEN, last)]
+    with scratch_rows() as merged, scratch_rows() as waiting:
+        changes = MergedChanges(merged, waiting, lambda _: [])
+        with pytest.raises(_MostlyOver) if is_given_up else nullcontext():
+            for change in _while_mostly_live(jobs, merged, NOW):
+                changes.add(*change)
+        assert (merged.size < 2 * needed_keys.UNSURVEYED_BYTES) == is_given_up
 
 
 @pytest.mark.long
