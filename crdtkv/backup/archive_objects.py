@@ -199,8 +199,6 @@ class Archive:
                     if skip is None:
                         raise StorageError(f"{error}: --allow-incomplete skips it") from None
                     skip(f"{error}: its changes are left out, so unlisted keys may be stale")
-                except OSError as error:
-                    raise StorageError(f"{tempfile.gettempdir()}: {error.strerror}: set TMPDIR") from None
 
     def _read(self, key: str) -> bytes:
         with self._parsing(key):
@@ -221,6 +219,8 @@ class Archive:
             raise UnreadableObject(
                 f"{self.destination.shown}/{key} is damaged, or was written by a later version of crdtkv"
             ) from None
+        except OSError as error:  # a destination raises `StorageError`, so this is a spooled segment
+            raise StorageError(f"{tempfile.gettempdir()}: {error.strerror}: set TMPDIR") from None
 
 
 def _count_as_lost(ledger: Ledger, series: Numbered, name: SegmentName) -> None:

@@ -31,6 +31,13 @@ class Recoverable(NamedTuple):
     ledger: Ledger
     base: Base
     spans: list[Span]
+    #: Whether it stands for the end of a backup that the archive has not reached (`with_last_backups`).
+    is_ahead: bool = False
+
+    @property
+    def last_ms(self) -> int:
+        """The time of the latest data, which may be inexact."""
+        return self.base.ended_ms if self.is_ahead else self.ledger.last_ms
 
     @property
     def from_ms(self) -> int:
@@ -125,6 +132,23 @@ def recoverable_in(ledgers: Mapping[Archive, Ledger], manifests: Collection[Mani
     return found
 
 
+def with_last_backups(found: list[Recoverable]) -> list[Recoverable]:
+    """Let the backups that end after the archive recover their own ends, which is later than all else.
+
+    Neither may have all writes of the other, so the changes since the beginning of such a backup are replayed on it.
+    """
+    last_ms = max(one.ledger.last_ms for one in found)
+
+    def extended(one: Recoverable) -> Recoverable:
+        ledger, base = one.ledger, one.base
+        if not ledger.last_ms == last_ms < base.ended_ms or base.began_ms in ledger.misdated_ms:
+            return one
+        is_whole = is_current(ledger, base, one.archive.floor_ms(ledger))
+        return one._replace(spans=[Span(base.ended_ms, base.ended_ms)] if is_whole else [], is_ahead=True)
+
+    return [*map(extended, found)]
+
+
 def choose(
     found: list[Recoverable], at_ms: int | None, selected: Collection[str], warn: Callable[[str], None] | None
 ) -> tuple[Recoverable, int]:
@@ -141,10 +165,10 @@ def choose(
     found = sorted((one for one, count in zip(found, omitted, strict=True) if count == min(omitted)), key=_end_of)
     spans = [span for one in found for span in one.spans]
     if at_ms is None:
-        at_ms = max(span.last_ms for span in spans) if spans and not warn else max(one.ledger.last_ms for one in found)
+        at_ms = max(span.last_ms for span in spans) if spans and not warn else max(one.last_ms for one in found)
     if exact := [one for one in found if any(span.first_ms <= at_ms <= span.last_ms for span in one.spans)]:
         return exact[-1], at_ms
-    inexact = [one for one in found if one.base.ended_ms <= at_ms <= one.ledger.last_ms]
+    inexact = [one for one in found if one.base.ended_ms <= at_ms <= one.last_ms]
     is_early = at_ms < found[0].base.ended_ms
     obstacle = "no backup of the archive precedes it" if is_early else obstacle_at((inexact or found)[-1].ledger, at_ms)
     if inexact and warn:

@@ -117,7 +117,8 @@ def replayed(
         ConfigError: there is no `skip`, and such a delta is too old for its basis to have been on its way.
     """
     data = Replayed(*backup)
-    data.at_ms, data.states = at_ms, source.buckets_at(at_ms)
+    is_outdated = source.ledger.last_ms < source.base.began_ms  # the backup has the later options
+    data.at_ms, data.states = at_ms, {} if is_outdated else source.buckets_at(at_ms)
     generations, over_at = data.generations, from_wall_ms(at_ms - RESOLUTION_MS)
     wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
     skip = skip and cache(skip)  # each pass meets the same damage

@@ -15,7 +15,7 @@ from crdtkv.archive.identity import Identity
 from crdtkv.backup.archive_objects import ledgers_at
 from crdtkv.backup.emptied import emptied_in
 from crdtkv.backup.manifest import Manifest
-from crdtkv.backup.recovery import Recoverable, choose, recoverable_at, recoverable_in
+from crdtkv.backup.recovery import Recoverable, choose, recoverable_at, recoverable_in, with_last_backups
 from crdtkv.backup.repository import LATEST, Repository, Skip
 from crdtkv.backup.series_index import LOST
 from crdtkv.backup.timelines import Timeline, in_service, timelines_of
@@ -89,9 +89,11 @@ class Selection:
     def at(self, backups: list[Manifest], at_ms: int | None, may_be_incomplete: bool) -> Selected:
         """Return the data at a time (None: the latest), from the result of `backups_for`."""
         found = recoverable_at(self._repository.destination, backups)
-        if at_ms is None and found and not self._purpose.only_checks and (newer := self._after(found, backups)):
-            self._note(f"backup {newer.name} is later than the end of the archive, so it is the latest data")
-            return Selected(newer)
+        if at_ms is None and found and not self._purpose.only_checks:
+            if newer := self._after(found, backups):
+                self._note(f"backup {newer.name} is later than the end of the archive, so it is the latest data")
+                return Selected(newer)
+            found = with_last_backups(found)
         if at_ms is None and found:
             found = self._before_forks(found)
         source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)

@@ -207,6 +207,24 @@ def test_a_backup_after_the_end_of_the_archive_is_the_latest_data(stored):
     assert base_at(stored(of(REAL, 1), of(REAL, 5), ledger=archived(2, identity=REAL)), None) == "at5"
 
 
+@pytest.mark.parametrize("name", [None, "at2"])
+@pytest.mark.parametrize("may_be_incomplete", [False, True])
+def test_a_backup_that_ends_after_the_archive_gets_the_changes_that_it_may_lack(stored, name, may_be_incomplete):
+    repository = stored(of(REAL, 1), of(REAL, 2), ledger=archived(2.0001, identity=REAL))
+    selection = Selection(repository, (), REBUILDING, print)
+    chosen = selection.at(selection.backups_for(name, None), None, may_be_incomplete)
+    assert (chosen.backup.name, chosen.at_ms) == ("at2", ms(2) + 500)
+    assert ms(1) < chosen.changes.from_ms < ms(2)
+
+
+def test_such_a_backup_needs_consent_if_those_changes_have_a_gap(stored):
+    ledger = archived(2.0001, identity=REAL, losses=[Gap(ms(1.5), ms(2) + 100, "eu-1 was removed")])
+    selection = Selection(stored(of(REAL, 2), ledger=ledger), (), REBUILDING, print)
+    with pytest.raises(ConfigError, match="--allow-incomplete recovers what there is"):
+        selection.at(selection.backups_for("at2", None), None, False)
+    assert selection.at(selection.backups_for("at2", None), None, True).at_ms == ms(2) + 500
+
+
 def test_a_backup_that_a_fast_clock_has_dated_is_not_the_latest_data(stored):
     backups = of(REAL, 9), of(REAL, 2).model_copy(update={"after_ms": ms(9) + 1})
     assert base_at(stored(*backups, ledger=archived(3, identity=REAL, misdated_ms={ms(9)})), None) == "at2"
