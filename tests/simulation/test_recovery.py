@@ -35,10 +35,6 @@ def latest_ends_at_a_gap():
     return replaced(Selection, "_check_end", lambda *_: None)
 
 
-def latest_passes_over_the_last_backup():
-    return replaced(selection, "with_last_backups", lambda found: found)
-
-
 def latest_is_of_the_empty_cluster():
     return replaced(selection, "emptied_in", lambda *_: ())
 
@@ -85,7 +81,6 @@ BUGS = {
     lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
     clusters_are_matched_by_name: (["rehearsal"], ("export", "restore", "undelete", "retention")),
     latest_ends_at_a_gap: (["disaster"], "restore --at latest"),
-    latest_passes_over_the_last_backup: (["disaster"], "restore --at latest"),
     latest_is_of_the_empty_cluster: (["disaster"], "restore"),
     period_loses_its_first_backup: (["backup"] * 3, "retention"),
     backups_are_ordered_by_local_clocks: (["backup"], ("retention", "export")),

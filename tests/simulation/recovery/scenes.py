@@ -225,10 +225,10 @@ class Story:
             deaths_s.append(self.now_s)
             self.site.retire(self.random.choice([*self.site.nodes.values()]))
             self._work(self.random.choice((1, 10)))
-        elif self.archiver and self.random.random() < 0.3:  # the last writes are only in a backup
+        elif self.archiver and self.random.random() < 0.4:  # the last writes are only in a backup
             self.machine.cancel(self.archiver.task)
-            self._work(self.random.choice((0, 10)))
-            self.oracle.must("create")
+            self._work(self.random.choice((0, 10, 10)))
+            self.oracle.must("create", *self.random.choice(((), ("--dc", "eu"), ("--dc", "eu"))))
         self.site.destroy()
         self._rebuild(BUCKETS, deaths_s, lambda awaits: setattr(self.oracle, "site", self._started(REAL, awaits)))
 
