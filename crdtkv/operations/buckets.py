@@ -74,16 +74,34 @@ def pending_in(statuses: Statuses, name: str) -> list[str]:
     return sorted(set(lines)) if found else ["no node responds"]
 
 
-def wait_for_change(config: ClusterConfig, name: str, wait_s: float, tell: Callable[[str], None]) -> bool:
-    """Wait until the last change of a bucket is complete; return whether it is. `tell` gets what it waits for."""
+def wait_for_change(
+    config: ClusterConfig, name: str, wait_s: float, tell: Callable[[str], None], forces: bool = False
+) -> bool:
+    """Wait until the last change of a bucket is complete; return whether it is. `tell` gets what it waits for.
+
+    If it `forces`, a new replication factor takes effect even where it does not seem to fit.
+    """
     until_s, told = time.monotonic() + wait_s, list[str]()
-    while pending := pending_in(asyncio.run(ask_everybody(config)), name):
+    while pending := pending_in(statuses := asyncio.run(ask_everybody(config)), name):
         if pending != told:
             tell("; ".join(told := pending))
+        for datacenter in _without_room(statuses, name) if forces else ():
+            asyncio.run(_change_factors(config, datacenter))
         if time.monotonic() >= until_s:
             return False
         time.sleep(LOOK_EVERY_S)
     return True
+
+
+def _without_room(statuses: Statuses, name: str) -> list[str]:
+    """Return the data centers in which the replicas of a bucket do not fit."""
+    refusals = ((datacenter, line) for datacenter, _, node in answering(statuses) for line in node.changes_without_room)
+    return sorted({datacenter for datacenter, line in refusals if f"bucket {name}:" in line})
+
+
+async def _change_factors(config: ClusterConfig, datacenter: str) -> None:
+    async with connect_to(config, datacenter, timeout=_ANSWER_S) as client:
+        await client.change_ring("factors")
 
 
 async def _described(config: ClusterConfig, first: str | None) -> list[BucketDescription] | None:

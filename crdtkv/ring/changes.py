@@ -27,6 +27,7 @@ from dataclasses import replace
 from crdtkv.errors import InvalidRequest
 from crdtkv.ring.catalog import Catalog, Definition, with_definitions
 from crdtkv.ring.hash_ring import HashRing
+from crdtkv.ring.moves import with_factors_changing
 from crdtkv.ring.topology import FILLING, JOINT, RingNode, Topology
 
 
@@ -48,7 +49,7 @@ def requested(
 
     `change` is `join`, for the node `added`; `weight`, which gives nodes these `weights`; `leave`, and `lost` for nodes
     that do not come back: for the node `name`, or all in `weights`; `replace`, for a lost node whose place the node
-    `added` takes; or `abort`.
+    `added` takes; `factors`, for the replication factors that buckets wait for; or `abort`.
 
     Raises:
         InvalidRequest: there is no such change, or it cannot begin now; the text says why.
@@ -71,6 +72,8 @@ def requested(
                 raise InvalidRequest(f"no node {name!r:.80} in the ring of {topology.datacenter}")
             same = {added.name: lost.weight_back or lost.weight}
             return reweighted(joining(topology, added, in_place_of=name), same, lost=[name])
+        case "factors":
+            return with_factors_changing(topology)
         case "abort":
             return aborted(topology)
     raise InvalidRequest(f"unknown ring change {change!r:.40}")

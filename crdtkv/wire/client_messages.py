@@ -164,7 +164,8 @@ class RingRequest(NamedTuple):
 
     `change` is one of: `join`, for a new node of this name, zone and address; `leave`; `weight`; `lost`, for nodes that
     do not come back; `replace`, for such a node whose place the node `by` takes; `abort`, which takes back the change
-    that is under way. `weights` is `[[name, thousandths]…]`; several nodes that leave or are lost are named there.
+    that is under way; `factors`, which begins that of replication factors although it does not fit, and is sent only to
+    nodes that report so. `weights` is `[[name, thousandths]…]`; several nodes that leave or are lost are named there.
     """
 
     id: int

@@ -117,6 +117,9 @@ def alter(
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     json_output: Json = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Change the replication factor although a disk seems to lack room.")
+    ] = False,
 ) -> None:
     """Change options of a bucket.
 
@@ -127,7 +130,7 @@ def alter(
     options = _options(consistency, ttl, datacenters, replication_factor, elsewhere, conditional_datacenter, gc_grace)
     bucket = with_client(config, dc, None, _TIMEOUT_S, lambda client: client.alter_bucket(name, **options))
     if options.keys() & {"datacenters", "replication_factor", "conditional_datacenter"}:
-        _wait(config, name, wait)
+        _wait(config, name, wait, force)
         show(name, config, dc, json_output)
     else:
         _show(bucket, json_output)
@@ -218,10 +221,10 @@ def _options(
     return {name: None if value == unset.get(name) else value for name, value in given.items() if value is not None}
 
 
-def _wait(config: Path, name: str, wait_s: float) -> None:
+def _wait(config: Path, name: str, wait_s: float, forces: bool = False) -> None:
     if is_embedded(config):
         return
-    if not wait_for_change(cluster_of(config), name, wait_s, lambda pending: complain(f"waiting: {pending}")):
+    if not wait_for_change(cluster_of(config), name, wait_s, lambda pending: complain(f"waiting: {pending}"), forces):
         complain("not done yet: the change continues in the background")
         raise typer.Exit(EXIT_NO)
 

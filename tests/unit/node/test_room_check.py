@@ -6,8 +6,9 @@ from crdtkv.admin.findings import findings
 from crdtkv.config.memory import MIB
 from crdtkv.node.kernel.events import Received
 from crdtkv.node.ownership.room_check import DUE_S, VALID_S
+from crdtkv.operations.buckets import _without_room
 from crdtkv.wire.bucket_messages import BucketRequest
-from crdtkv.wire.client_messages import StatusReply
+from crdtkv.wire.client_messages import RingRequest, StatusReply
 from tests.unit.admin.snapshots import all_parsed
 from tests.unit.node.several_nodes import CLIENT, Ring
 
@@ -97,4 +98,15 @@ def test_more_replicas_of_a_bucket_wait_for_room():
     assert "needs 250 MiB, and has 249 MiB" in ring.cores["eu-1"].status()["buckets"]["carts"]["pending"][-1]
     ring.room_mib = 250
     ring.run(VALID_S + DUE_S)
+    assert ring.cores["eu-1"].status()["buckets"]["carts"]["pending"] == []
+
+
+def test_an_operator_can_add_replicas_that_do_not_seem_to_fit():
+    ring = MeasuredRing(room_mib=1)
+    ring.change_bucket("create", "carts")
+    ring.change_bucket("alter", "carts", replication_factor=4)
+    ring.run(3)
+    assert _without_room(all_parsed({"eu": {"eu-1": ring.cores["eu-1"].status()}}), "carts") == ["eu"]
+    ring.handle("eu-1", Received(CLIENT, 0, [RingRequest(2, "factors")]))
+    ring.run(10)
     assert ring.cores["eu-1"].status()["buckets"]["carts"]["pending"] == []
