@@ -13,10 +13,10 @@ from typing import Protocol
 
 from crdtkv.admin.node_status import Nodes, NodeStatus, parsed
 from crdtkv.autoscale.checked_change import CheckedChange, NoRoom, is_changing
-from crdtkv.autoscale.policy import Policy
-from crdtkv.autoscale.utilisation import measured
+from crdtkv.autoscale.policy import Load, Policy
+from crdtkv.autoscale.utilisation import Use, measured
 from crdtkv.client.client import Client
-from crdtkv.client.ring_change import Change, ring_node
+from crdtkv.client.ring_change import Change, completed, ring_node
 from crdtkv.config.model import ClusterConfig, NodeConfig
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
 from crdtkv.ring.load_balance import ScalingRules
@@ -106,7 +106,7 @@ class Autoscaler:
             leave = await CheckedChange.planned(self._client, _Drain("leave", weights={last: 0.0}), nodes)
         step, reason = self._policy.decide(
             time.monotonic(),
-            fmean(one.cpu for one in use.values()),
+            _mean_of([*use.values()]),
             {name: nodes[name] for name in in_ring},
             join.move if join else None,
             leave.move if leave else None,
@@ -169,8 +169,17 @@ class Autoscaler:
 
     async def _complete(self, change: CheckedChange) -> None:
         """Make a change, however long that takes; take it back if it stalls."""
-        is_complete = await change.complete(math.inf, self._say, STALLED_S)
-        if not is_complete and is_changing(parsed(await self._client.status())):
+        if not await change.complete(math.inf, self._say, STALLED_S):
+            await self._abort()
+
+    async def _adopt(self, name: str, weight: float) -> None:
+        """Treat a change of one node's weight that is under way as its own."""
+        change = Change("weight", weights={name: weight}) if weight else _Drain("leave", weights={name: 0.0})
+        if not await completed(self._client, change, math.inf, self._say, True, STALLED_S):
+            await self._abort()
+
+    async def _abort(self) -> None:
+        if is_changing(parsed(await self._client.status())):
             self._complain("the ring change makes no progress; aborting it")
             await self._client.change_ring("abort")
 
@@ -180,6 +189,11 @@ class _Drain(Change):
 
     def is_followed(self, ring: dict[str, float]) -> bool:
         return not any(map(ring.get, self.weights))
+
+
+def _mean_of(uses: list[Use]) -> Load:
+    waits_s = [one.wait_s for one in uses if one.wait_s is not None]
+    return Load(fmean(one.cpu for one in uses), fmean(waits_s) if len(waits_s) == len(uses) else None)
 
 
 async def _run(command: str, node: str) -> None:

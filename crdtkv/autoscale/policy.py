@@ -1,6 +1,8 @@
 """`Policy`: whether a node joins or leaves, given the load, the disks, and what either move would take. Pure.
 
 Disks come first: a node joins if one would fill before long, and none leaves unless the others keep room to grow.
+The load is the time for which requests wait for the nodes' threads. CPU use stops rising long before latency does,
+because busier nodes make larger batches, and it never reaches a whole core on a shared host.
 A move is load itself. So the longer it takes, the longer a lull must have lasted before a node leaves.
 """
 
@@ -20,6 +22,17 @@ JOINS_AHEAD = 4
 FORECAST_S = 4 * HOUR_S
 #: After a node has left, the data of the others can still grow by this share.
 GROWTH = 0.25
+#: A node joins at 1.5 times this wait, where the p99 reaches 20 ms (`python benchmarks load_signals`).
+TARGET_WAIT_S = 0.0002
+#: Near saturation, the wait grows with about this power of the load. Assuming less would make a leave overshoot.
+WAIT_POWER = 3
+
+
+class Load(NamedTuple):
+    """The means of `utilisation.Use`; `wait_s` is None unless every node tells it."""
+
+    cpu: float
+    wait_s: float | None = None
 
 
 class Verdict(NamedTuple):
@@ -39,16 +52,17 @@ class Policy:
         self._moved_s = -math.inf
 
     def decide(
-        self, now_s: float, cpu: float, nodes: Nodes, join: Move | None, leave: Move | None, max_mib_per_s: float
+        self, now_s: float, load: Load, nodes: Nodes, join: Move | None, leave: Move | None, max_mib_per_s: float
     ) -> Verdict:
-        """Judge the `nodes` with a share of the ring, by their mean `cpu`. An impossible move is None."""
-        size, reason = len(nodes), f"{len(nodes)} nodes use {cpu:.0%} of their cores"
+        """Judge the `nodes` with a share of the ring, under a `load`. An impossible move is None."""
+        size = len(nodes)
+        use, reason = self._use_of(load, size)
         if 0 < self._size < size or any(node and node.former_shards for node in nodes.values()):
             self._moved_s = now_s
         self._size = size
         leave_s = leave.seconds(max_mib_per_s) if leave else 0.0
         lull_s = next((lull_s for move_s, lull_s in LULLS_S if leave_s >= move_s), 0)
-        step, filling = self._scaler.decide(now_s, size, cpu, lull_s) - size, _filling(nodes)
+        step, filling = self._scaler.decide(now_s, size, use, lull_s) - size, _filling(nodes)
         ahead_s = FORECAST_S + (JOINS_AHEAD * join.seconds(max_mib_per_s) if join else 0.0)
         urgent = [name for name, left_s in filling.items() if left_s < ahead_s]
         if urgent and step <= 0 and now_s >= self._moved_s + FORECAST_S:
@@ -63,6 +77,14 @@ class Policy:
             if obstacles := obstacles or [f"the disk of {name} is filling" for name in filling]:
                 return Verdict(0, f"{reason}, but none leaves: {'; '.join(obstacles)}")
         return Verdict(step, reason if step else "")
+
+    def _use_of(self, load: Load, size: int) -> tuple[float, str]:
+        """Return a load in the unit of the rules' `target`, and its description."""
+        rules = self._rules
+        if rules.target_wait_s is None or load.wait_s is None:
+            return load.cpu, f"{size} nodes use {load.cpu:.0%} of their cores"
+        ratio = math.pow(load.wait_s / rules.target_wait_s, 1 / WAIT_POWER)
+        return rules.target * ratio, f"requests wait {1000 * load.wait_s:.2f} ms for the threads of {size} nodes"
 
 
 def _filling(nodes: Nodes) -> dict[str, float]:

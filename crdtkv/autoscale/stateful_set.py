@@ -8,6 +8,7 @@ Volumes are left alone. A node leaves the ring only when it holds nothing, so it
 """
 
 import asyncio
+import re
 import time
 from collections.abc import Callable
 
@@ -26,6 +27,8 @@ STARTS_WITHIN_S = 900.0
 #: A node refuses a disk with stale entries only while it is outside the ring. So it must stay up for so many probes.
 STEADY_PROBES = 5
 PROBE_EVERY_S = 1.0
+#: Matches `ring.changes.described`, unless the node is lost or away.
+_JOIN_OR_LEAVE = re.compile(r"(?P<node>\S+): weight (0 → (?P<weight>[\d.]+)|[\d.]+ → 0)")
 
 
 class Pods:
@@ -106,7 +109,9 @@ class PodAutoscaler(Autoscaler):
     async def _follow(self, told: NodeStatus, nodes: Nodes) -> None:
         await self._pods.follow(told, nodes)
         top = self._highest(told)
-        if top and not told.ring[top] and not told.ring_change and top not in told.taken_over:
+        if told.ring_change and (found := _JOIN_OR_LEAVE.fullmatch(told.ring_change.change)):  # as after a restart
+            await self._adopt(found["node"], float(found["weight"] or 0))
+        elif top and not told.ring[top] and not told.ring_change and top not in told.taken_over:
             self._say(f"{top} has no share, as after an aborted join: it leaves")
             await Change("leave", weights={top: 0.0}).send(self._client)
 

@@ -16,15 +16,25 @@ _ANSWER_WITHIN_S = 5.0
 
 
 class Use(NamedTuple):
-    """What a node uses: shares of one core and of its disk (0 to 1)."""
+    """What a node uses: shares of one core and of its disk (0 to 1).
+
+    `wait_s` is the mean time for which a request waits for the running step; releases before 0.6.0 do not tell it.
+    """
 
     cpu: float
     disk: float
+    wait_s: float | None = None
+
+
+class _Figures(NamedTuple):
+    cpu_s: float
+    disk: float
+    wait_integral: float | None
 
 
 def cpu_seconds(config: ClusterConfig) -> float:
     """Return the CPU time that all nodes of a configuration have used; a node without an answer counts as 0."""
-    return sum(cpu_s for cpu_s, _ in _figures(config.nodes, config.security).values())
+    return sum(one.cpu_s for one in _figures(config.nodes, config.security).values())
 
 
 async def measured(nodes: Iterable[NodeConfig], seconds: float, security: SecurityConfig) -> dict[str, Use]:
@@ -35,18 +45,25 @@ async def measured(nodes: Iterable[NodeConfig], seconds: float, security: Securi
     after = await asyncio.to_thread(_figures, nodes, security)
     took_s = time.monotonic() - began_s
     return {
-        name: Use(min((cpu_s - before[name][0]) / took_s, 1.0), disk)
-        for name, (cpu_s, disk) in after.items()
-        if name in before and cpu_s >= before[name][0]
+        name: _use_between(before[name], last, took_s)
+        for name, last in after.items()
+        if name in before and last.cpu_s >= before[name].cpu_s
     }
 
 
-def _figures(nodes: Iterable[NodeConfig], security: SecurityConfig) -> dict[str, tuple[float, float]]:
-    """Return the CPU time in seconds, and the used share of the disk, of each node that answers."""
-    found: dict[str, tuple[float, float]] = {}
+def _use_between(first: _Figures, last: _Figures, seconds: float) -> Use:
+    use = Use(min((last.cpu_s - first.cpu_s) / seconds, 1.0), last.disk)
+    if first.wait_integral is None or last.wait_integral is None:
+        return use
+    return use._replace(wait_s=max(0.0, last.wait_integral - first.wait_integral) / seconds)
+
+
+def _figures(nodes: Iterable[NodeConfig], security: SecurityConfig) -> dict[str, _Figures]:
+    """Return the figures of each node that answers."""
+    found: dict[str, _Figures] = {}
     for node in nodes:
         with contextlib.suppress(*_NO_STATUS):
             told = json.loads(node_http.get(node, security, "/status", _ANSWER_WITHIN_S))
-            disk = told["members"][node.name]["disk_used_percent"] / 100
-            found[node.name] = float(told["figures"]["cpu_seconds"]), disk
+            disk, figures = told["members"][node.name]["disk_used_percent"] / 100, told["figures"]
+            found[node.name] = _Figures(float(figures["cpu_seconds"]), disk, figures.get("step_wait_integral"))
     return found

@@ -58,13 +58,17 @@ def moved_share(topology: Topology, weights: Mapping[str, float]) -> float:
 
 @dataclass(frozen=True, slots=True)
 class ScalingRules:
-    """The bounds of `Scaler`: numbers of nodes, their mean use, and how long a load must last, in seconds."""
+    """The bounds of `Scaler`: numbers of nodes, their mean use, and how long a load must last, in seconds.
+
+    With `target_wait_s`, that wait for a node's thread counts as the `target` use (`autoscale.policy`).
+    """
 
     least: int
     most: int
     target: float = 0.6
     up_after_s: float = 60.0
     down_after_s: float = 600.0
+    target_wait_s: float | None = None
 
 
 class Scaler:

@@ -289,6 +289,8 @@ class NodeServer:
 
     def _figures(self) -> Iterable[tuple[str, str, float]]:
         yield "cpu_seconds", "CPU time the process has used", time.process_time()
+        waits = "Its rate is the mean time in seconds for which a request waits for the running step"
+        yield "step_wait_integral", waits, self._stepper.wait_integral
         yield "client_links", "Connected clients", float(self._links.clients)
         yield "client_links_used_ratio", "Used share of the nearest limit on connections", self._links.used_ratio
         yield "disk_headroom_bytes", "Space left for writes, blob garbage included", float(self._disk.headroom_bytes)

@@ -50,6 +50,8 @@ class Stepper:
         self._group = GroupCommit()
         self._is_stopped = False
         self._last_step_s = 0.0
+        #: The time left of the running step, integrated over time. Its rate is the mean wait of a request for a step.
+        self.wait_integral = 0.0
         self._disk = SyncThread(store.sync, self._after_sync)
         self._sync_began = 0.0
         self._synced = asyncio.Event()
@@ -107,6 +109,9 @@ class Stepper:
         self._arm()
         if self._stepped is not None:
             self._stepped()
+        if self._core.parts.kernel.cluster.has_clients:  # otherwise background work may take the thread
+            took_s = time.monotonic() - now.monotonic_s
+            self.wait_integral += took_s * took_s / 2
 
     def _sync(self) -> None:
         if not self._group.begin_sync():

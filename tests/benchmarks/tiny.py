@@ -47,6 +47,7 @@ TINY = {
     "importing": Tiny("--keys 10 --factor 2", "redis              20", "redis-server"),
     "instructions": Tiny("--operations 20", "instructions on all nodes", "valgrind"),
     "large_values": Tiny("--sizes 10 --operations 2 --writers 2 --seconds 0.2", "| set | 10 |"),
+    "load_signals": Tiny("--seconds 0.5 --first-rate 50 --last-rate 100", "correlation"),
     "memory": Tiny(
         "--seconds 0.5 --value-kib 64 --fill-mib 1 --clients 2 --in-flight 8 --backlog 20",
         "| mixed |",

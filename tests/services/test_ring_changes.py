@@ -148,11 +148,12 @@ async def test_the_share_of_a_node_that_stays_down_is_taken_over_until_it_is_bac
 
 
 @pytest.mark.night
-async def test_nodes_join_and_leave_as_the_load_demands(tmp_path: Path) -> None:
+@pytest.mark.parametrize("target", [("--target", "0.1"), ("--target-wait", "0.01")], ids=["cpu", "wait"])
+async def test_nodes_join_and_leave_as_the_load_demands(tmp_path: Path, target) -> None:
     whole = load(DATACENTERS)
     config = on_free_ports(whole.model_copy(update={"datacenters": {"eu": whole.datacenters["eu"]}}))
     ring = Ring(with_nodes(config, eu_4="a"), tmp_path)
-    scaling = ("--min", "3", "--max", "4", "--target", "0.1", "--measure", "1", "--up-after", "1", "--down-after", "3")
+    scaling = ("--min", "3", "--max", "4", *target, "--measure", "1", "--up-after", "1", "--down-after", "3")
     async with (
         LocalCluster(config, tmp_path / "data"),
         crdtkv.connect(*addresses(config, "eu")) as kv,

@@ -6,6 +6,7 @@ Both measure how much of a core, or of the disk, the nodes use, and request ordi
 import asyncio
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
 from statistics import fmean
@@ -14,6 +15,7 @@ from typing import Annotated
 import typer
 
 from crdtkv.autoscale.autoscaler import Autoscaler, Commands
+from crdtkv.autoscale.policy import TARGET_WAIT_S
 from crdtkv.autoscale.scale_subresource import Scale, ScaleError
 from crdtkv.autoscale.stateful_set import PodAutoscaler, Pods
 from crdtkv.autoscale.utilisation import Use, measured
@@ -103,8 +105,9 @@ def autoscale(
     most: Annotated[int, typer.Option("--max", min=1, help="Maximum number of nodes.")],
     measure: Measured = 15.0,
     target: Annotated[
-        float, typer.Option(min=0.05, max=0.95, help="Target CPU usage per node, as a fraction of one core.")
-    ] = 0.6,
+        float | None,
+        typer.Option(min=0.05, max=0.95, help="Follow CPU use instead of the wait: its target, as a share of a core."),
+    ] = None,
     start: Annotated[str, typer.Option(help="Command that starts a node; {node} is its name.")] = "",
     stop: Annotated[str, typer.Option(help="Command to run when a node has left; {node} is its name.")] = "",
     up_after: Annotated[
@@ -118,6 +121,10 @@ def autoscale(
     stateful_set: Annotated[
         str, typer.Option(help="In a Kubernetes pod: start and stop nodes by scaling this StatefulSet.")
     ] = "",
+    target_wait: Annotated[
+        float | None,
+        typer.Option(help="Target for the mean wait of a request for a node's thread, in milliseconds. Default: 0.2."),
+    ] = None,
 ) -> None:
     """Add and remove nodes as the load and the data change.
 
@@ -127,7 +134,13 @@ def autoscale(
     """
     if least > most:
         raise InvalidRequest(f"--min must not exceed --max ({most}), got {least}")
-    rules = ScalingRules(least, most, target, up_after, down_after)
+    if target_wait is not None and (target is not None or not 0.001 <= target_wait <= 1000):
+        raise InvalidRequest("--target-wait must be between 0.001 and 1000, and excludes --target")
+    rules = ScalingRules(least, most, up_after_s=up_after, down_after_s=down_after)
+    if target is None:
+        rules = replace(rules, target_wait_s=target_wait / 1000 if target_wait else TARGET_WAIT_S)
+    else:
+        rules = replace(rules, target=target)
     if stateful_set:
         if start or stop:
             raise InvalidRequest("--stateful-set excludes --start and --stop")

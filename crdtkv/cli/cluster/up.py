@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from crdtkv.autoscale.autoscaler import Autoscaler
+from crdtkv.autoscale.policy import TARGET_WAIT_S
 from crdtkv.cli.arguments import no_url
 from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import EXIT_NO, complain, say
@@ -84,7 +85,7 @@ def _rules(bounds: str) -> ScalingRules:
     found = re.fullmatch(r"(\d{1,4})\.\.(\d{1,4})", bounds)
     if found is None or not 1 <= int(found[1]) <= int(found[2]):
         raise InvalidRequest(f"--autoscale must be a range of node counts such as 3..5, not {bounds!r}")
-    return ScalingRules(int(found[1]), int(found[2]))
+    return ScalingRules(int(found[1]), int(found[2]), target_wait_s=TARGET_WAIT_S)
 
 
 async def _up(
@@ -160,7 +161,7 @@ async def _autoscaled(cluster: "LocalCluster", rules: ScalingRules) -> list[asyn
         async with connect(config, timeout=10) as client:
             await Autoscaler(client, rules, _MEASURE_S, LocalMachines(cluster), say, complain).run(lambda: config)
 
-    say(f"\n{rules.least} to {rules.most} nodes in each data center; target CPU usage is {rules.target:.0%} of a core")
+    say(f"\n{rules.least} to {rules.most} nodes in each data center, as the load demands")
     return [asyncio.create_task(follow(datacenter)) for datacenter in cluster.datacenters]
 
 

@@ -19,8 +19,8 @@ from crdtkv.local.machines import LocalMachines
 from crdtkv.ring.load_balance import ScalingRules
 
 ADDED = 2
-#: Low, because all nodes share the machine with the clients.
-TARGET = 0.2
+#: Lower than usual, so that the workers are enough load on a fast machine too.
+TARGET_WAIT_S = 0.00002
 MEASURE_S, UP_AFTER_S, DOWN_AFTER_S = 2.0, 2.0, 6.0
 CHANGED_WITHIN_S = 180.0
 #: Two hundred questions a second would be more load than an idle node may have before it leaves.
@@ -43,11 +43,13 @@ class Scaling(Demonstration):
         async with connect(cluster.config, timeout=10) as client:
             cluster.add_nodes(self._whole)
             most = len(cluster.config.nodes)
-            rules = ScalingRules(first, most, TARGET, UP_AFTER_S, DOWN_AFTER_S)
+            rules = ScalingRules(
+                first, most, up_after_s=UP_AFTER_S, down_after_s=DOWN_AFTER_S, target_wait_s=TARGET_WAIT_S
+            )
             autoscaler = Autoscaler(client, rules, MEASURE_S, LocalMachines(cluster), say, complain)
             scaling = asyncio.create_task(autoscaler.run(lambda: cluster.config))
             try:
-                say(f"\n{WORKERS} workers are writing; target CPU usage is {TARGET:.0%} of a core …")
+                say(f"\n{WORKERS} workers are writing …")
                 began = time.perf_counter()
                 async with Writers(client) as writers:
                     await _until_in_ring(client, most)

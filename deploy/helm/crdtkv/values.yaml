@@ -11,7 +11,7 @@ minNodes: 0  # with these, the number follows the load; 0 for `nodes`
 maxNodes: 0
 
 autoscaler:  # the options of `crdtkv autoscale`
-  target: 0.6
+  targetWait: 0.2
   measureSeconds: 15
   upAfterSeconds: 60
   downAfterSeconds: 600

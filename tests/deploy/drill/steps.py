@@ -52,7 +52,7 @@ def install():
 def load():
     """Load grows the ring to five nodes, and its end shrinks it. The other nodes keep running, and volumes stay."""
     before = processes(*FIRST)
-    release("upgrade", minNodes=3, maxNodes=5, autoscaler={"target": max(0.05, round(1.5 * _cpu_in_use(), 3))})
+    release("upgrade", minNodes=3, maxNodes=5, autoscaler={"targetWait": max(0.01, round(4 * _wait_ms(), 3))})
     tell_writer("load")
     resize_to(5)
     tell_writer("unload")
@@ -62,12 +62,12 @@ def load():
     assert get("persistentvolumeclaims", "data-eu-4")["status"]["phase"] == "Bound"
 
 
-def _cpu_in_use():
-    """Return the share of a core that a node uses for the writer, the probes and the autoscaler, on this machine."""
-    before, began_s = [status(name)["figures"]["cpu_seconds"] for name in FIRST], time.monotonic()
+def _wait_ms():
+    """Return how long requests wait for a node's thread with only the writer's steady load, on this machine."""
+    before, began_s = [status(name)["figures"]["step_wait_integral"] for name in FIRST], time.monotonic()
     time.sleep(10)
-    used_s = sum(status(name)["figures"]["cpu_seconds"] for name in FIRST) - sum(before)
-    return used_s / len(FIRST) / (time.monotonic() - began_s)
+    waited = sum(status(name)["figures"]["step_wait_integral"] for name in FIRST) - sum(before)
+    return 1000 * waited / len(FIRST) / (time.monotonic() - began_s)
 
 
 def killed_autoscaler():

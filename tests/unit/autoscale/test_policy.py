@@ -16,11 +16,17 @@ from .statuses import GB, holding, joined, left, ring_of
 
 pytestmark = pytest.mark.long
 HOUR_S, DISK, MIB_PER_S = 3600, 2000 * GB, 32
+RULES = ScalingRules(3, 9, target_wait_s=policy.TARGET_WAIT_S)
+
+
+def load_at(use):
+    """Waits as measured on a shared host: linear, and cubic above half of the capacity. CPU use tells nothing."""
+    return policy.Load(0.33, 0.0004 * max(use / 2, 2 * use**3))
 
 
 def month(data, daily_growth, peak_cores, size=3):
     """Return the sizes of the ring, and the least room of any disk. A move takes twice its estimate."""
-    decisions, rooms = policy.Policy(ScalingRules(3, 9)), defaultdict(list)
+    decisions, rooms = policy.Policy(RULES), defaultdict(list)
     sizes, ring, ends_at = [size], ring_of(size), 0
     for hour in range(30 * 24):
         if hour >= ends_at and len(ring.nodes) != sizes[-1]:
@@ -33,7 +39,7 @@ def month(data, daily_growth, peak_cores, size=3):
         if hour >= ends_at:
             cores = peak_cores if 9 <= hour % 24 < 18 and hour // 24 % 7 < 5 else 0.3
             both = move_to(joined(ring), nodes), move_to(left(ring), nodes)
-            if step := decisions.decide(hour * HOUR_S, cores / len(nodes), nodes, *both, MIB_PER_S).step:
+            if step := decisions.decide(hour * HOUR_S, load_at(cores / len(nodes)), nodes, *both, MIB_PER_S).step:
                 sizes.append(len(nodes) + step)
                 ends_at = hour + 2 * both[step < 0].seconds(MIB_PER_S) / HOUR_S
     return sizes, min(map(min, rooms.values()))
@@ -62,3 +68,20 @@ def test_an_idle_cluster_shrinks_only_while_its_data_fits():
     sizes, room = month(1500 * GB, 0, 0.3, size=6)
     assert sizes[-1] in (4, 5)
     assert room > 300 * GB
+
+
+@pytest.mark.parametrize(
+    ("rules", "load", "step"),
+    [
+        pytest.param(RULES, policy.Load(0.33, 0.0007), 1, id="a shared host"),
+        pytest.param(RULES, policy.Load(0.8, 0.00017), 0, id="batches keep up"),
+        pytest.param(RULES, policy.Load(1.0, 0.0), -1, id="only background work"),
+        pytest.param(RULES, policy.Load(0.8), 1, id="older nodes"),
+        pytest.param(ScalingRules(3, 9), policy.Load(0.8, 0.0), 1, id="a target for CPU use"),
+    ],
+)
+def test_the_wait_decides_unless_only_cpu_use_is_known_or_wanted(rules, load, step):
+    decisions, ring = policy.Policy(rules), ring_of(4)
+    nodes = holding(ring, GB, DISK)
+    both = move_to(joined(ring), nodes), move_to(left(ring), nodes)
+    assert [decisions.decide(now_s, load, nodes, *both, MIB_PER_S).step for now_s in (0, 700)] == [0, step]

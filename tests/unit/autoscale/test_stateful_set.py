@@ -13,7 +13,7 @@ from crdtkv.autoscale import stateful_set
 from crdtkv.autoscale.scale_subresource import Scale, ScaleError
 from crdtkv.autoscale.stateful_set import PodAutoscaler, Pods
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import ConfigError, NoNodeReachable
+from crdtkv.errors import ConfigError, InvalidRequest, NoNodeReachable
 from crdtkv.local.ports import free_ports
 from crdtkv.ring.load_balance import ScalingRules
 from crdtkv.security.authority import create_authority, issue
@@ -78,17 +78,17 @@ def ring_of(*weights, epoch=7, **fields):
     return {name: NodeStatus(epoch=epoch, ring=ring, **fields) for name in ring}
 
 
-def autoscaler_of(pods, nodes):
+def autoscaler_of(pods, nodes, **extra):
     """Return an autoscaler whose client has these statuses, and the changes that it requests."""
     changes = []
 
     async def status():
         return {
-            name: node and {field: getattr(node, field) for field in node.model_fields_set}
+            name: node and {"node": name} | {field: getattr(node, field) for field in node.model_fields_set} | extra
             for name, node in nodes.items()
         }
 
-    async def change_ring(kind, name, weights, *_):
+    async def change_ring(kind, name="", weights=(), *_):
         changes.append((kind, *weights))
 
     ring = [SimpleNamespace(name=name, weight=node and node.ring[name]) for name, node in nodes.items()]
@@ -152,6 +152,24 @@ async def test_the_node_of_an_aborted_join_leaves_but_not_one_that_is_taken_over
     autoscaler, changes = autoscaler_of(pods, ring_of(1, 1, 1, 0, **fields))
     await autoscaler._ring()
     assert (changes, api.replicas) == (requested, 4)
+
+
+@pytest.mark.parametrize(
+    ("change", "requested"),
+    [
+        ("eu-3: weight 0 → 1", [("abort",)]),
+        ("eu-3: weight 1 → 0", [("abort",)]),
+        ("eu-3: weight 1 → 0, lost", []),
+        ("bucket carts: replicas 3 → 4", []),
+    ],
+)
+async def test_a_stalled_join_or_leave_from_before_a_restart_is_aborted(pods, monkeypatch, change, requested):
+    monkeypatch.setattr("crdtkv.autoscale.autoscaler.STALLED_S", 0)
+    nodes = ring_of(1, 1, 1, 0.5, former_shards=0)
+    autoscaler, changes = autoscaler_of(pods, nodes, ring_change={"change": change, "waits_for": []})
+    with pytest.raises(InvalidRequest, match="in progress"):
+        await autoscaler._ring()
+    assert changes == requested
 
 
 async def test_a_refusal_is_reported_and_a_replaced_token_is_used(api, tmp_path):

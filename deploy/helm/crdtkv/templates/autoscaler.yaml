@@ -24,7 +24,7 @@ spec:
             - --stateful-set={{ .Values.datacenter }}
             - --min={{ $bounds.least }}
             - --max={{ $bounds.most }}
-            - --target={{ .Values.autoscaler.target }}
+            - --target-wait={{ .Values.autoscaler.targetWait }}
             - --measure={{ .Values.autoscaler.measureSeconds }}
             - --up-after={{ .Values.autoscaler.upAfterSeconds }}
             - --down-after={{ .Values.autoscaler.downAfterSeconds }}
