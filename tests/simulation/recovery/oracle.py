@@ -4,6 +4,7 @@ A *window* is a pair of Unix times. Data from it has every write that had ended 
 the second.
 """
 
+import copy
 import json
 import math
 import re
@@ -12,6 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from crdtkv.backup.repository import Repository
 from crdtkv.backup.uploading import Upload
 from crdtkv.sim.world.stored import violated
 from crdtkv.transfer.exporting import export_bucket
@@ -47,16 +49,22 @@ class Oracle:
         self.settled_s = -math.inf
 
     def watching_backups(self):
-        """Note the true time of each backup, also of those that the archiver takes."""
+        """Note the true time of each backup, also if the archiver takes it, or its command is interrupted too late."""
         run = Upload.run
 
         async def watched(upload, *arguments, **options):
             began_s, settled_s = self.machine.now_s, self.settled_s
-            made = await run(upload, *arguments, **options)
-            if upload._working[0].witness.ring.topology.nodes[0].port // 1000 == self.site.place:
-                is_everywhere = len(made.manifest.complete_datacenters) == len(self.site.config.datacenters)
-                self.backups.append(Taken(made.manifest.name, (began_s if is_everywhere else settled_s, self.now_s)))
-            return made
+            upload._repository = repository = copy.copy(upload._repository)
+
+            def publish(*words):
+                made = Repository.publish(repository, *words)
+                if upload._working[0].witness.ring.topology.nodes[0].port // 1000 == self.site.place:
+                    is_everywhere = len(made.complete_datacenters) == len(self.site.config.datacenters)
+                    self.backups.append(Taken(made.name, (began_s if is_everywhere else settled_s, self.now_s)))
+                return made
+
+            repository.publish = publish
+            return await run(upload, *arguments, **options)
 
         return replaced(Upload, "run", watched)
 
