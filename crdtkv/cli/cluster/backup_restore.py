@@ -89,12 +89,11 @@ def restore(
     listed as uncertain.
 
     If only NATS connects the data centers, run the command in each of them in turn: it exits with 1 while another one
-    waits for that.
+    waits for that. With --allow-incomplete, the others count as down.
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     refuses = not (online or prefix)
-    # Before a long download. A distant data center that may neither stop serving nor be waited for counts as down.
-    datacenters, distant = asyncio.run(_available(cluster, allow_incomplete, refuses or not allow_incomplete))
+    datacenters, distant = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
     others = _begun(cluster, datacenters, {} if dry_run else distant)
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
     purpose = _run(cluster, datacenters, _rebuilding)
@@ -153,7 +152,7 @@ def restore(
         _note_outdated(outdated, _run(cluster, datacenters, find_outdated))  # collection has gone on meanwhile
     _report(json_output, time.monotonic() - began, tally, set_aside, outdated)
     listed.forget()
-    if not (is_done or allow_incomplete):
+    if not is_done:
         raise typer.Exit(EXIT_NO)
 
 
@@ -228,10 +227,10 @@ def _doubt(tell: Callable[[str], None], key: Key, reason: str) -> None:
     tell(f"uncertain: {key!r}: {reason}")
 
 
-async def _available(
-    cluster: ClusterConfig, may_be_incomplete: bool, may_be_distant: bool
-) -> tuple[list[str], Statuses]:
+async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> tuple[list[str], Statuses]:
     """Return the data centers that can take a restore from here, and distant ones: all, unless it `may_be_incomplete`.
+
+    In that case a distant one counts as down: scripts of earlier releases rely on it to keep serving its buckets.
 
     Raises:
         NoNodeReachable: one cannot.
@@ -239,9 +238,11 @@ async def _available(
     async with connected(cluster, cluster.datacenters) as clients:
         statuses = await statuses_of(clients)
     is_any_missing = len(statuses) < len(cluster.datacenters)
-    distant = distant_in(await ask_everybody(cluster)) if is_any_missing and may_be_distant else {}
+    distant = distant_in(await ask_everybody(cluster)) if is_any_missing else {}
     statuses |= distant
     problems = {name: f"no node of {name} answers" for name in cluster.datacenters if name not in statuses}
+    if may_be_incomplete:
+        problems |= {name: f"{name} answers only through NATS, so it counts as down" for name in distant}
     for name, nodes in statuses.items():
         if any(node and node.lost_shards for node in nodes.values()):
             problems[name] = f"{name} has shards with no intact replica: first run `crdtkv accept-loss --dc {name}`"
