@@ -65,12 +65,11 @@ class DistantRestore:
         self._settled: set[Missed] = set()
 
     async def begin(self, clients: Clients) -> None:
-        """Take the first step, and note which earlier restores are over, before this one changes any bucket."""
+        """Note which earlier restores are over, before this one changes any bucket."""
         statuses = await ask_everybody(self._config)
         states = [(dc, restores_from(node.restores)) for dc, _, node in answering(statuses) if dc in clients]
         notes = [(note, state) for dc, state in states for note in state.missed if note.datacenter == dc]
         self._settled = {note for note, state in notes if note.bucket not in state.begun}
-        await self._compare(clients)
 
     async def prepare(
         self,
@@ -80,10 +79,9 @@ class DistantRestore:
         placements: Placements,
         since: BucketsSince,
         merges_all: bool,
-        may_refuse: bool,
         clients: Clients,
     ) -> Read:
-        """Take the second step; return what reads the entries that this run restores.
+        """Take the first two steps; return what reads the entries that this run restores.
 
         Raises:
             InvalidRequest, NoNodeReachable: no key may be restored; the text says why.
@@ -97,10 +95,25 @@ class DistantRestore:
         def read(start: bytes) -> Iterable[tuple[bytes, Entry]]:
             return backup.read(wanted if skipped else selected, prefix, start, with_tombstones=True) if wanted else ()
 
+        await self.compare(clients)
         if lacking := await self._lacking(read, placements, since, merges_all, clients):
             version = max(node.cluster_version for node in backup.nodes)
-            await self._stop_serving(lacking, placements, version, may_refuse, clients)
+            await self._stop_serving(lacking, placements, version, clients)
         return read
+
+    async def compare(self, clients: Clients) -> None:
+        """Wait until the nodes here have exchanged all differences with a majority of the distant replicas."""
+        begun, tell_at_s = await self._begin_comparisons(clients), 0.0
+        while True:
+            nodes = {name: node for one in clients.values() for name, node in parsed(await one.status()).items()}
+            # A node that restarts goes on with its comparison, so it is waited for.
+            left = sum(self._comparisons_left(nodes[name]) for name in begun & nodes.keys())
+            if not left:
+                return
+            if time.monotonic() >= tell_at_s:
+                tell_at_s = time.monotonic() + _TELL_EVERY_S
+                self._tell(f"comparing with {', '.join(self._distant)}: {left:,} partition comparisons remaining")
+            await asyncio.sleep(LOOK_EVERY_S)
 
     async def hand_over(self, clients: Clients) -> bool:
         """Begin to send the restored keys; return whether no distant data center waits for a restore of them."""
@@ -166,20 +179,15 @@ class DistantRestore:
         return candidates - unchanged
 
     async def _stop_serving(
-        self, buckets: Collection[str], placements: Placements, of_backup: int, may_refuse: bool, clients: Clients
+        self, buckets: Collection[str], placements: Placements, of_backup: int, clients: Clients
     ) -> None:
         """Have the distant holders of some buckets refuse applications, and fetch their last writes.
 
         Raises:
-            InvalidRequest: they may not or cannot, or a run in one of them is restoring such a bucket.
+            InvalidRequest: they cannot, or a run in one of them is restoring such a bucket.
             NoNodeReachable: they do not confirm it.
         """
         names, distant = ", ".join(sorted(buckets)), ", ".join(self._distant)
-        if not may_refuse:
-            raise InvalidRequest(
-                f"no key was restored: {distant} answers only through NATS, and would have to refuse applications for "
-                f"{names}. Run the command without --online and --prefix"
-            )
         statuses = await ask_everybody(self._config)
         if lowest_version(statuses) < max(of_backup, version_with("restores")):
             raise InvalidRequest("no key was restored: first run `crdtkv upgrade` in every data center")
@@ -196,7 +204,7 @@ class DistantRestore:
             await asyncio.sleep(LOOK_EVERY_S)
             statuses = await ask_everybody(self._config)
         self._check_turn(buckets, statuses, clients)  # a run there may have begun at the same time
-        await self._compare(clients)
+        await self.compare(clients)
 
     def _holders(self, bucket: str, placements: Placements) -> list[str]:
         return [*filter(placements[bucket].includes, self._distant)] if bucket in placements else []
@@ -217,20 +225,6 @@ class DistantRestore:
         if not all(any(nodes.values()) for nodes in answers):
             raise NoNodeReachable(f"no node has begun the comparison with {', '.join(self._distant)}: retry")
         return {name for nodes in answers for name in nodes if all(one.get(name, True) for one in answers)}
-
-    async def _compare(self, clients: Clients) -> None:
-        """Wait until the nodes here have exchanged all differences with a majority of the distant replicas."""
-        begun, tell_at_s = await self._begin_comparisons(clients), 0.0
-        while True:
-            nodes = {name: node for one in clients.values() for name, node in parsed(await one.status()).items()}
-            # A node that restarts goes on with its comparison, so it is waited for.
-            left = sum(self._comparisons_left(nodes[name]) for name in begun & nodes.keys())
-            if not left:
-                return
-            if time.monotonic() >= tell_at_s:
-                tell_at_s = time.monotonic() + _TELL_EVERY_S
-                self._tell(f"comparing with {', '.join(self._distant)}: {left:,} partition comparisons remaining")
-            await asyncio.sleep(LOOK_EVERY_S)
 
     def _comparisons_left(self, node: NodeStatus | None) -> int:
         return 1 if node is None else sum(comparisons_left(node, peer) for peer in self._distant)

@@ -15,7 +15,7 @@ from crdtkv.cli.output import complain
 from crdtkv.client.client import Client
 from crdtkv.client.internal import executor_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
-from crdtkv.errors import NoNodeReachable
+from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.features import features_of
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, in_each
@@ -55,6 +55,8 @@ async def restore_buckets(
     running = {*clients, *distant}
     may_alter = has_catalog and has_new_disks(backup, clients, distant) and len(running) == len(cluster.datacenters)
     plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
+    if not refuses:
+        _check_not_distant({name: live[name].options for name in saved if name in live}, plan, distant)
     for note in plan.notes:
         complain(note)
     ended = {name for node in nodes for name in restores_from(node.restores).ended}
@@ -89,6 +91,17 @@ async def restore_buckets(
     restored, is_sole = anew.intersection(ended, live), len(backup.nodes) == 1
     lacked = _forgotten_ms(backup, saved.keys() - (anew - restored), restored)
     return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, lacked)
+
+
+def _check_not_distant(existing: dict[str, dict[str, Any]], plan: BucketPlan, distant: Statuses) -> None:
+    """Refuse to restore a bucket that keeps serving in a distant data center, where no write could be seen in time."""
+    buckets = existing | plan.create | plan.alter
+    for datacenter in distant:
+        if names := sorted(name for name, one in buckets.items() if datacenter in (one["datacenters"] or distant)):
+            raise InvalidRequest(
+                f"nothing was restored: {datacenter} answers only through NATS, and would have to refuse applications "
+                f"for {', '.join(names)}. Run the command without --online and --prefix"
+            )
 
 
 def _forgotten_ms(backup: "Backup", buckets: set[str], restored: frozenset[str]) -> dict[str, int]:

@@ -94,10 +94,12 @@ def restore(
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     refuses = not (online or prefix)
     datacenters, distant = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
-    others = _begun(cluster, datacenters, {} if dry_run else distant)
+    others = DistantRestore(cluster, distant, complain)
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
     purpose = _run(cluster, datacenters, _rebuilding)
-    held = partial(_tell_held, cluster, datacenters, selected, os.fsencode(prefix))
+    held = partial(
+        _tell_held, cluster, datacenters, selected, os.fsencode(prefix), others if distant and not dry_run else None
+    )
     data = opened(places, name, cache, allow_incomplete, at, selected, purpose, os.fsencode(prefix), held)
     with cluster_time.following(clock), data as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
@@ -109,6 +111,8 @@ def restore(
             return
         if outdated and not allow_outdated:
             _run(cluster, datacenters, partial(_check_consent, cluster, backup, outdated, distant))
+        if distant:
+            _run(cluster, datacenters, others.begin)
         since = _run(
             cluster,
             datacenters,
@@ -120,7 +124,7 @@ def restore(
             read = _run(
                 cluster,
                 datacenters,
-                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge, refuses),
+                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge),
             )
         noted = _progress_of(backup, [sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])], restart)
         listed = ListedKeys(state_directory(), cluster, ["restore", sorted(selected), prefix], complain)
@@ -181,13 +185,6 @@ def abandon(
     if names - ended:
         complain(f"not waiting for a restore: {', '.join(sorted(names - ended))}")
         raise typer.Exit(EXIT_NO)
-
-
-def _begun(cluster: ClusterConfig, datacenters: list[str], distant: Statuses) -> DistantRestore:
-    others = DistantRestore(cluster, distant, complain)
-    if distant:
-        _run(cluster, datacenters, others.begin)
-    return others
 
 
 def _progress_of(backup: "Backup", task: list[object], restart: bool) -> RestoreProgress:
@@ -260,9 +257,16 @@ async def _rebuilding(clients: dict[str, Client]) -> Purpose:
 
 
 def _tell_held(
-    cluster: ClusterConfig, datacenters: list[str], selected: list[str], prefix: bytes, tell: Callable[[bytes], None]
+    cluster: ClusterConfig,
+    datacenters: list[str],
+    selected: list[str],
+    prefix: bytes,
+    others: DistantRestore | None,
+    tell: Callable[[bytes], None],
 ) -> None:
     """Pass on the keys that the cluster shows. It may be behind their deletes, as after disk snapshots."""
+    if others:  # they may show keys that no scan here finds
+        _run(cluster, datacenters, others.compare)
     placements = with_live_buckets(cluster, datacenters[0]).placements
     scanned, counts = progress_lines(lambda count: f"scanning the cluster: {count:,} keys"), itertools.count(1)
 
