@@ -86,7 +86,8 @@ class Restore:
     """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket.
 
     If it `merges_all`, it also merges keys that were replaced since the backup. `sets_aside` gets each key that may
-    lack writes of the backup afterwards, and `doubts` each other one that may be wrong, with the reason.
+    lack writes of the backup afterwards, and `doubts` each other one that may be wrong, with the reason. The keys
+    with a `spared` identity are set aside in any case.
     """
 
     def __init__(
@@ -99,10 +100,12 @@ class Restore:
         sets_aside: Callable[[Key], None] = lambda _: None,
         since: BucketsSince | None = None,
         doubts: Callable[[Key, str], None] = lambda *_: None,
+        spared: Collection[bytes] = (),
     ) -> None:
         self.set_aside = 0
         self.failed_buckets: set[str] = set()
         self._doubts = doubts
+        self._spared = spared
         self._sets_aside = sets_aside
         self._since = since or BucketsSince()
         self._emptied = tuple(f"{name}\0".encode() for name in self._since.emptied)
@@ -210,6 +213,7 @@ class Restore:
             and (not self._merges_all or has_shared_actor(entry) or has_ended(entry))
         ]
         found = Compared.nothing()
+        found.kept.update(identity for identity, _ in entries if identity in self._spared)
         for _, clients, saved in self._by_bucket(checked):
             await asyncio.gather(
                 *(compare_in(one, saved, self._since, self._merges_all, RESTORE_S, found) for one in clients)

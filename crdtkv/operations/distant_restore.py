@@ -9,10 +9,13 @@ delete there would meanwhile be concurrent with the backed-up value, and bring i
 3. It restores, and starts the comparison that sends the keys.
 
 The same command in a distant data center then finds nothing to change, and ends the refusal. It also restores the
-buckets that the first run could not reach.
+buckets that the first run could not reach. Applications have written meanwhile, so a key that the first run left alone
+may now look as if it should be merged. A later run sets such keys aside, or a busy cluster would never finish.
 
 Only one run may change a bucket: two would each grant the rights of a bounded counter. So the notes of a run have a
 higher count than all earlier ones of their bucket, and a data center that waits under the highest changes nothing.
+Runs that begin together write the same count. Neither writes once its data center has the other's notes, so if both
+have written, both see that all holders wait. It is then the turn of the first holder by name.
 """
 
 import asyncio
@@ -37,7 +40,7 @@ from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.features import version_with
 from crdtkv.ids import parse_identity
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, ask_everybody
-from crdtkv.ring.restores import Missed, restores_from
+from crdtkv.ring.restores import Missed, Restores, restores_from
 from crdtkv.ring.shards import Placement, Shards
 
 if TYPE_CHECKING:
@@ -61,12 +64,15 @@ class DistantRestore:
         #: The distant data centers that alone store a new bucket, each with that bucket.
         self._owed: list[tuple[str, str]] = []
         self._tell = tell
+        self._at_first: Statuses = {}
+        #: The identities of the keys that this run must set aside.
+        self.spared: set[bytes] = set()
         #: The notes about the data centers of this run whose buckets were being served when it began.
         self._settled: set[Missed] = set()
 
     async def begin(self, clients: Clients) -> None:
         """Note which earlier restores are over, before this one changes any bucket."""
-        statuses = await ask_everybody(self._config)
+        statuses = self._at_first = await ask_everybody(self._config)
         states = [(dc, restores_from(node.restores)) for dc, _, node in answering(statuses) if dc in clients]
         notes = [(note, state) for dc, state in states for note in state.missed if note.datacenter == dc]
         self._settled = {note for note, state in notes if note.bucket not in state.begun}
@@ -156,6 +162,8 @@ class DistantRestore:
         shared = {name for name in self._buckets if self._holders(name, placements)}
         unchanged = {name for name in shared if any(map(placements[name].includes, clients))}
         candidates = {*unchanged}
+        is_later = any(self._turn_elsewhere(name, placements, self._at_first, clients) for name in candidates)
+        rewritten: dict[str, set[bytes]] = {name: set() for name in candidates}
 
         def entries() -> Iterator[tuple[bytes, Entry]]:
             for found in read(b""):
@@ -170,12 +178,17 @@ class DistantRestore:
                 by_bucket.setdefault(parse_identity(identity).bucket, {})[identity] = entry
             for bucket, saved in by_bucket.items():
                 for datacenter in filter(placements[bucket].includes, clients):
-                    if bucket in unchanged and await _would_change(clients[datacenter], saved, since, merges_all):
-                        unchanged.discard(bucket)
+                    if bucket in unchanged:
+                        changes = await _changes_in(clients[datacenter], saved, since, merges_all)
+                        if is_later and all(changes.values()):
+                            rewritten[bucket].update(changes)
+                        elif changes:
+                            unchanged.discard(bucket)
 
         self._tell("looking for keys that the cluster lacks")
         shards = Shards(next(iter(clients.values())).topology.partitions, placements)
         await for_each(pages_of(entries(), shards), examine, PAGES_AT_ONCE)
+        self.spared = {identity for name in unchanged for identity in rewritten[name]}
         return candidates - unchanged
 
     async def _stop_serving(
@@ -191,33 +204,51 @@ class DistantRestore:
         statuses = await ask_everybody(self._config)
         if lowest_version(statuses) < max(of_backup, version_with("restores")):
             raise InvalidRequest("no key was restored: first run `crdtkv upgrade` in every data center")
-        self._check_turn(buckets, statuses, clients)
+        self._check_turn(buckets, placements, statuses, clients)
         notes = [
             note for name in buckets for note in _notes_for(name, self._holders(name, placements), statuses, clients)
         ]
-        await change_restores(clients, lambda known: known.noting(notes, ""))
-        self._tell(f"{distant} will refuse applications for {names}, until you run the same restore there")
+        counts = {note.bucket: note.times for note in notes}
+
+        def unless_overtaken(known: Restores) -> Restores:
+            own = [one for one in known.missed if one.datacenter in clients and one.bucket in counts]
+            return known if any(one.times >= counts[one.bucket] for one in own) else known.noting(notes, "")
+
+        if all({*notes} <= {*state.missed} for state in await change_restores(clients, unless_overtaken)):
+            self._tell(f"{distant} will refuse applications for {names}, until you run the same restore there")
         until_s = time.monotonic() + FOLLOWED_WITHIN_S
         while not all(_is_obeyed(note, statuses) for note in notes):
             if time.monotonic() >= until_s:
                 raise NoNodeReachable(f"no key was restored, because {distant} has not confirmed that: retry")
             await asyncio.sleep(LOOK_EVERY_S)
             statuses = await ask_everybody(self._config)
-        self._check_turn(buckets, statuses, clients)  # a run there may have begun at the same time
+            self._check_turn(buckets, placements, statuses, clients)  # a run there may have begun at the same time
         await self.compare(clients)
 
     def _holders(self, bucket: str, placements: Placements) -> list[str]:
         return [*filter(placements[bucket].includes, self._distant)] if bucket in placements else []
 
-    def _check_turn(self, buckets: Collection[str], statuses: Statuses, clients: Clients) -> None:
+    def _turn_elsewhere(self, bucket: str, placements: Placements, statuses: Statuses, clients: Clients) -> str:
+        """Return the distant data center whose run may change a bucket, "" if this one may."""
+        waiting = {note.datacenter for note in _latest_notes(bucket, statuses) - self._settled}
+        if waiting.isdisjoint(clients):
+            return ""
+        holders = sorted(filter(placements[bucket].includes, self._config.datacenters))
+        if not waiting.issuperset(holders):
+            return " or ".join(name for name in holders if name not in waiting)
+        return "" if holders[0] in clients else holders[0]
+
+    def _check_turn(
+        self, buckets: Collection[str], placements: Placements, statuses: Statuses, clients: Clients
+    ) -> None:
         for bucket in sorted(buckets):
-            for note in _latest_notes(bucket, statuses) - self._settled:
-                if note.datacenter in clients:
-                    raise InvalidRequest(
-                        f"no key was restored: {note.datacenter} waits for a restore of bucket {bucket} that began in "
-                        "another data center, and lacks keys of this backup. Finish that restore first, and use the "
-                        f"same backup here; or give it up with `crdtkv backup abandon --dc {note.datacenter}`"
-                    )
+            if other := self._turn_elsewhere(bucket, placements, statuses, clients):
+                here = next(filter(placements[bucket].includes, clients))
+                raise InvalidRequest(
+                    f"no key was restored: {here} waits for a restore of bucket {bucket}, and lacks keys of this "
+                    f"backup. First finish the restore in {other}, and use the same backup here; or give it up with "
+                    f"`crdtkv backup abandon --dc {here}`"
+                )
 
     async def _begin_comparisons(self, clients: Clients) -> set[str]:
         """Return the nodes that have begun. Raises `NoNodeReachable` if no node of a data center has."""
@@ -254,17 +285,20 @@ def _is_obeyed(note: Missed, statuses: Statuses) -> bool:
     return bool(states) and all(note in state.missed and note.bucket in state.begun for state in states)
 
 
-async def _would_change(client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, merges_all: bool) -> bool:
-    """Return whether a restore would change any of these keys, which are of one bucket and partition."""
+async def _changes_in(
+    client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, merges_all: bool
+) -> dict[bytes, bool]:
+    """Return the keys of one bucket and partition that a restore would change, and whether each has newer writes."""
     counters = [identity for identity, entry in saved.items() if entry.type_tag == BoundedCounter.type_tag]
     merged = {identity: entry for identity, entry in saved.items() if entry.type_tag != BoundedCounter.type_tag}
-    found, changed = Compared.nothing(), set[bytes]()
+    found, changed = Compared.nothing(), dict[bytes, bool]()
     if merged:
         await compare_in(client, merged, since, merges_all, RESTORE_S, found)
     for identity, entry in merged.items():
-        has_seen = identity in found.stored and found.seen.get(identity, entry.context).descends(entry.context)
+        seen = found.seen.get(identity, entry.context)
+        has_seen = identity in found.stored and seen.descends(entry.context)
         if identity not in found.kept and (identity in found.behind if has_ended(entry) else not has_seen):
-            return True
+            changed[identity] = not entry.context.descends(seen)
 
     async def examine(identity: bytes) -> None:
         key, entry = parse_identity(identity), saved[identity]
@@ -273,7 +307,7 @@ async def _would_change(client: Client, saved: Mapping[bytes, Entry], since: Buc
         seen, has_value = present.context.seen, isinstance(entry.state, BoundedCounter) and entry.state.value
         may_grant = since.has_intents and are_unrelated(seen, entry.context) and not granted_in(present.state)
         if has_value and (not seen or may_grant):
-            changed.add(identity)
+            changed[identity] = False
 
     await for_each(counters, examine, min(KEYS_AT_ONCE, len(counters)))
-    return bool(changed)
+    return changed

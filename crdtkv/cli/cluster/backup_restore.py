@@ -134,9 +134,8 @@ def restore(
             tally = Tally(progress)
 
             async def restore_keys(clients: dict[str, Client]) -> int:
-                work = Restore(
-                    clients, placements, tally, cluster.repair.max_mib_per_s, merge, sets_aside, since, doubts
-                )
+                rate = cluster.repair.max_mib_per_s
+                work = Restore(clients, placements, tally, rate, merge, sets_aside, since, doubts, others.spared)
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
                 is_older = any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
