@@ -3,10 +3,12 @@
 It can neither read nor write there, and restored keys get there only by a comparison, which may take days. A put or
 delete there would meanwhile be concurrent with the backed-up value, and bring it back. So each run takes these steps:
 
-1. It compares its data centers with the distant ones, and so gets what they have, earlier runs included.
-2. It looks for keys that the restore would change. The distant holders of their buckets are told, by the notes of
-   `ring.restores`, to refuse applications. A second comparison then fetches their last writes.
-3. It restores, and starts the comparison that sends the keys.
+1. It tells the distant holders of the buckets that it will create, by the notes of `ring.restores`, to refuse
+   applications.
+2. It compares its data centers with the distant ones, and so gets what they have, earlier runs included.
+3. It looks for keys that the restore would change, and has the distant holders of their buckets refuse applications
+   too. A second comparison then fetches their last writes.
+4. It restores, and starts the comparison that sends the keys.
 
 The same command in a distant data center then finds nothing to change, and ends the refusal. It also restores the
 buckets that the first run could not reach. Applications have written meanwhile, so a key that the first run left alone
@@ -64,6 +66,7 @@ class DistantRestore:
         #: The distant data centers that alone store a new bucket, each with that bucket.
         self._owed: list[tuple[str, str]] = []
         self._tell = tell
+        self._announced: set[str] = set()
         self._at_first: Statuses = {}
         #: The identities of the keys that this run must set aside.
         self.spared: set[bytes] = set()
@@ -77,6 +80,12 @@ class DistantRestore:
         notes = [(note, state) for dc, state in states for note in state.missed if note.datacenter == dc]
         self._settled = {note for note, state in notes if note.bucket not in state.begun}
 
+    async def reserve(self, backup: "Backup", created: Placements, clients: Clients) -> None:
+        """Take the first step. Raises as `prepare` does."""
+        near = [name for name, placement in created.items() if any(map(placement.includes, clients))]
+        if shared := [name for name in near if self._holders(name, created)]:
+            await self._stop_serving(shared, created, backup, clients)
+
     async def prepare(
         self,
         backup: "Backup",
@@ -87,7 +96,7 @@ class DistantRestore:
         merges_all: bool,
         clients: Clients,
     ) -> Read:
-        """Take the first two steps; return what reads the entries that this run restores.
+        """Take the second and third step; return what reads the entries that this run restores.
 
         Raises:
             InvalidRequest, NoNodeReachable: no key may be restored; the text says why.
@@ -103,8 +112,8 @@ class DistantRestore:
 
         await self.compare(clients)
         if lacking := await self._lacking(read, placements, since, merges_all, clients):
-            version = max(node.cluster_version for node in backup.nodes)
-            await self._stop_serving(lacking, placements, version, clients)
+            await self._stop_serving(lacking, placements, backup, clients)
+            await self.compare(clients)
         return read
 
     async def compare(self, clients: Clients) -> None:
@@ -192,9 +201,9 @@ class DistantRestore:
         return candidates - unchanged
 
     async def _stop_serving(
-        self, buckets: Collection[str], placements: Placements, of_backup: int, clients: Clients
+        self, buckets: Collection[str], placements: Placements, backup: "Backup", clients: Clients
     ) -> None:
-        """Have the distant holders of some buckets refuse applications, and fetch their last writes.
+        """Have the distant holders of some buckets refuse applications.
 
         Raises:
             InvalidRequest: they cannot, or a run in one of them is restoring such a bucket.
@@ -202,7 +211,7 @@ class DistantRestore:
         """
         names, distant = ", ".join(sorted(buckets)), ", ".join(self._distant)
         statuses = await ask_everybody(self._config)
-        if lowest_version(statuses) < max(of_backup, version_with("restores")):
+        if lowest_version(statuses) < max(version_with("restores"), *(node.cluster_version for node in backup.nodes)):
             raise InvalidRequest("no key was restored: first run `crdtkv upgrade` in every data center")
         self._check_turn(buckets, placements, statuses, clients)
         notes = [
@@ -214,7 +223,9 @@ class DistantRestore:
             own = [one for one in known.missed if one.datacenter in clients and one.bucket in counts]
             return known if any(one.times >= counts[one.bucket] for one in own) else known.noting(notes, "")
 
-        if all({*notes} <= {*state.missed} for state in await change_restores(clients, unless_overtaken)):
+        states = await change_restores(clients, unless_overtaken)
+        if not self._announced.issuperset(buckets) and all({*notes} <= {*state.missed} for state in states):
+            self._announced.update(buckets)
             self._tell(f"{distant} will refuse applications for {names}, until you run the same restore there")
         until_s = time.monotonic() + FOLLOWED_WITHIN_S
         while not all(_is_obeyed(note, statuses) for note in notes):
@@ -223,7 +234,6 @@ class DistantRestore:
             await asyncio.sleep(LOOK_EVERY_S)
             statuses = await ask_everybody(self._config)
             self._check_turn(buckets, placements, statuses, clients)  # a run there may have begun at the same time
-        await self.compare(clients)
 
     def _holders(self, bucket: str, placements: Placements) -> list[str]:
         return [*filter(placements[bucket].includes, self._distant)] if bucket in placements else []

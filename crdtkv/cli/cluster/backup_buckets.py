@@ -18,6 +18,7 @@ from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.features import features_of
 from crdtkv.operations.buckets import live_buckets
+from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, in_each
 from crdtkv.ring.catalog import GRACE, PAUSED
 from crdtkv.ring.restores import Restores, restores_from
@@ -33,14 +34,17 @@ async def restore_buckets(
     may_relocate: bool,
     refuses: bool,
     distant: Statuses,
+    others: DistantRestore,
     clients: dict[str, Client],
 ) -> BucketsSince:
     """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused.
 
     If it `refuses`, those that are rebuilt from nothing refuse applications from now on. The `distant` data centers
-    are running, so they follow changes of buckets, and are not left out (`operations.distant_restore`).
+    are running, so they follow changes of buckets, and are not left out: `others` deals with them.
     """
     check_version(clients, max(node.cluster_version for node in backup.nodes))
+    if distant:
+        await others.begin(clients)
     saved = {name: bucket for name, bucket in backup.buckets.items() if name in selected or not selected}
     live = await live_buckets(next(iter(clients.values())), cluster)
     nodes = [node for _, _, node in answering(await statuses_of(clients))]
@@ -78,6 +82,7 @@ async def restore_buckets(
             for datacenter in holders[name] or cluster.datacenters
             if datacenter not in running
         ]
+        await others.reserve(backup, {name: BucketConfig(**plan.create[name]).placement for name in created}, clients)
         await _refuse_applications(created, rebuilt, left_out, clients)
     await _carry_out(plan, clients)
     for name, options in (plan.create | plan.alter).items():

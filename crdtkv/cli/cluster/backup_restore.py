@@ -111,12 +111,10 @@ def restore(
             return
         if outdated and not allow_outdated:
             _run(cluster, datacenters, partial(_check_consent, cluster, backup, outdated, distant))
-        if distant:
-            _run(cluster, datacenters, others.begin)
         since = _run(
             cluster,
             datacenters,
-            partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses, distant),
+            partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses, distant, others),
         )
         placements = with_live_buckets(cluster, datacenters[0]).placements
         read: Read = partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True)
@@ -134,8 +132,17 @@ def restore(
             tally = Tally(progress)
 
             async def restore_keys(clients: dict[str, Client]) -> int:
-                rate = cluster.repair.max_mib_per_s
-                work = Restore(clients, placements, tally, rate, merge, sets_aside, since, doubts, others.spared)
+                work = Restore(
+                    clients,
+                    placements,
+                    tally,
+                    cluster.repair.max_mib_per_s,
+                    merge,
+                    sets_aside,
+                    since,
+                    doubts,
+                    others.spared,
+                )
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
                 is_older = any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
@@ -178,7 +185,13 @@ def abandon(
         await change_restores(clients, lambda known: known.changed(end=waiting, ends_wait=not names))
         return waiting
 
-    ended = _run(cluster, [*(cluster if datacenter is None else only(cluster, datacenter)).datacenters], end)
+    datacenters = [*(cluster if datacenter is None else only(cluster, datacenter)).datacenters]
+    try:
+        ended = _run(cluster, datacenters, end)
+    except NoNodeReachable as error:
+        if len(datacenters) > 1:
+            raise NoNodeReachable(f"{error}; to end the wait in one data center, pass --dc") from None
+        raise
     if ended or not names:
         say(f"no longer waiting for a restore: {', '.join(sorted(ended))}" if ended else "no bucket was waiting")
     if names - ended:
