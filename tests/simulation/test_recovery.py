@@ -12,6 +12,7 @@ from crdtkv.backup import backup_files, key_lives, later_writes, pruning, select
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.needed_keys import NeededKeys
 from crdtkv.backup.selection import Selection
+from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.server.backups import Backups
 from tests.randomness import IS_NIGHT
 
@@ -76,6 +77,14 @@ def undo_writes_nothing():
     return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
 
 
+async def _nothing(*_):
+    pass
+
+
+def distant_datacenter_keeps_serving():
+    return replaced(DistantRestore, "_stop_serving", _nothing)
+
+
 #: By bug: its scenes, and how the name of a check that finds it may begin.
 BUGS = {
     lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
@@ -91,6 +100,7 @@ BUGS = {
     replay_omits_deletes_that_the_cluster_needs: (["snapshots"], "snapshots, then restore"),
     replay_omits_deletes_that_the_backup_needs: (["night"], ("export", "restore", "undelete", "snapshots")),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
+    distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
 }
 
 

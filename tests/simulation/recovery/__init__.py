@@ -6,6 +6,7 @@ A run is a mixed simulation that spans days. An operator types the real commands
 - `applications`: their keys and writes.
 - `oracle`: runs each command, and holds its result against the model.
 - `scenes`: what happens to the cluster, and what the operator does about it.
+- `in_turn`: the operator's restore where only NATS connects the data centers.
 - `site`: a simulated cluster with links, checkpoints and streams for real clients.
 - `machine`: runs commands in virtual time.
 

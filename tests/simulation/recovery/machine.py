@@ -41,12 +41,13 @@ INTERRUPTED = 130
 
 @dataclass
 class Process:
-    """A command; `task` is that of one in the background."""
+    """A command; `task` is that of one in the background. It `reaches` the nodes of one data center, or of all."""
 
     name: str = ""
     clock_error_s: float = 0.0
     interrupt_at_s: float = float("inf")
     is_service: bool = False
+    reaches: str | None = None
     began_s: float = 0.0
     code: int | None = None
     task: asyncio.Task | None = None
@@ -99,6 +100,10 @@ class Machine:
     def now_s(self):
         """The true Unix time."""
         return EPOCH_S + self.scheduler.now
+
+    def reaches(self, datacenter):
+        """Return whether the calling code can connect to the nodes of a data center."""
+        return _process.get().reaches in (None, datacenter)
 
     def note(self, text):
         at = time.strftime("%dT%H:%M:%S", time.gmtime(self.now_s))

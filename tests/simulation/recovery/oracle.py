@@ -42,6 +42,8 @@ class Oracle:
         self.clock_error_s = 0.0
         #: The options that limit backups and the archive to one data center.
         self.scope = ()
+        #: What carries out a restore, while only NATS connects the data centers.
+        self.in_turn = None
         self.backups = []
         #: Every replica has the writes from before this time.
         self.settled_s = -math.inf
@@ -65,6 +67,8 @@ class Oracle:
         return self.machine.now_s
 
     def run(self, verb, *words, site=None, **options):
+        if verb == "restore" and self.in_turn and "reaches" not in options:
+            return self.in_turn(*words)
         config = () if verb in ("list", "prune") else ("--config", (site or self.site).file)
         words += self.scope if verb in ("create", "follow") else ()
         done = self.machine.run("backup", verb, PLACE, *words, *config, clock_error_s=self.clock_error_s, **options)

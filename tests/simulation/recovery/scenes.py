@@ -17,6 +17,7 @@ from crdtkv.sim.plan.shape import Shape, Weather
 from crdtkv.sim.world.stored import violated
 
 from .applications import BUCKETS, HOUR_S, Applications
+from .in_turn import InTurn
 from .model import anything
 from .oracle import DAY_S, PLACE, Oracle, iso, window_at
 from .site import Site, Sites
@@ -56,6 +57,7 @@ class Story:
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
         kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots, self.lost_object]
         kinds = [self.backup, *random.sample(kinds, 4)]
+        kinds += [self.separate_networks] * (self.shape.datacenters - 1)
         with oracle.watching_backups():
             oracle.site = self._started(REAL)
             self.applications = oracle.applications = Applications(self.machine, oracle.model, random, self.site.config)
@@ -272,11 +274,12 @@ class Story:
         self.oracle.recovered("restore of a backlog", done, lost_s, lambda _: (lost_s, lost_s), shared)
         self.oracle.must("create")
 
-    def snapshots(self):
+    def snapshots(self, restores=False):
         """Put back the disk of one node, or those of all, whose data centers took their snapshots hours apart."""
         site, put_back, windows = self.site, [], {}
-        is_all = len(site.nodes) == 1 or self.random.random() < 0.6
+        is_all = restores or len(site.nodes) == 1 or self.random.random() < 0.6
         with_nats, goes_forward = (is_all and self.random.random() < 0.5 for _ in range(2))
+        goes_forward |= restores
         nodes = [*site.nodes.values()][0 if is_all else -1 :]
         for name in self.random.sample(site.plan.datacenters, self.shape.datacenters):
             self.oracle.settle()
@@ -313,6 +316,15 @@ class Story:
         if done and self.archiver and "paused" in self.archiver.output["stderr"][logged:]:
             assert "backup create" in done.output["stderr"], "the archiver has paused, and the restore does not say so"
         self.oracle.must("create")
+
+    def separate_networks(self):
+        """Play a scene with a restore, whose operator reaches the nodes of one data center at a time."""
+        scenes = self.disaster, self.snapshots, self.dropped_bucket, self.lost_datacenter, self.needless_restore
+        (scene,) = self.random.choices(scenes, weights=(5, 3, 1, 1, 1))
+        self.machine.note(f"== {scene.__name__}")
+        self.oracle.in_turn = InTurn(self.oracle, self.random) if self.shape.datacenters > 1 else None
+        scene(**{"restores": True} if scene == self.snapshots else {})
+        self.oracle.in_turn = None
 
     def _roll_forward(self, backup):
         """Restore over disk snapshots, perhaps after the archiver has backed them up."""

@@ -164,7 +164,7 @@ class Link:
         node = next(site.nodes[one.name] for one in site.config.nodes if one.port == self._dial.port)
         if self._is_closed:
             return
-        if not node.is_up or node.is_paused:
+        if not node.is_up or node.is_paused or not site.machine.reaches(node.place.datacenter):
             self._later(REDIAL_S, self._connect)
             return
         number = next(self._sites.numbers)
