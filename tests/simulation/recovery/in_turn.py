@@ -31,7 +31,7 @@ class InTurn:
         told, applications = "", self._oracle.applications
         applications.busy = self._random.choice((applications.keys, applications.busy, applications.busy[:2]))
         for datacenter in (first, second):
-            with self._writes_after_comparisons():
+            with self._untimely_writes():
                 done = self._run_in(datacenter, words)
             is_due = any(hint in done.output["stderr"] for hint in ELSEWHERE)
             if ELSEWHERE[0] in told and done.code:
@@ -58,20 +58,23 @@ class InTurn:
                     violated("progress", f"{command} exits with {step.code}: {step.output['stderr']}")
         return done
 
-    def _writes_after_comparisons(self):
-        """Let applications write when it hurts most, while replication has a backlog."""
-        compare, applications, random = DistantRestore.compare, self._oracle.applications, self._random
+    def _untimely_writes(self):
+        """Let applications write after each comparison, or just before keys are restored, with a backlog."""
+        applications, random = self._oracle.applications, self._random
+        name, count = random.choice(("compare", "prepare", "prepare")), random.choice((0, 5, 10, 15))
+        step = getattr(DistantRestore, name)
 
-        async def followed_by_writes(restore, clients):
-            await compare(restore, clients)
+        async def followed_by_writes(*arguments):
+            result = await step(*arguments)
             for stream in self._oracle.site.nats.streams.values():
                 stream.refuses = True
                 self._machine.scheduler.after(random.uniform(2, 10), stream.heal)
             with self._machine.inside(Process()):
-                for key in random.sample(applications.keys, 5):
+                for key in random.sample(applications.keys, count):
                     applications.write(key, deletes=random.random() < 0.7)
+            return result
 
-        return replaced(DistantRestore, "compare", followed_by_writes if random.random() < 0.7 else compare)
+        return replaced(DistantRestore, name, followed_by_writes if count else step)
 
     def _run_in(self, datacenter, words):
         """Run the command to its end, perhaps after an interruption."""

@@ -319,10 +319,12 @@ class Story:
 
     def separate_networks(self):
         """Play a scene with a restore, whose operator reaches the nodes of one data center at a time."""
+        if self.shape.datacenters == 1:
+            return
         scenes = self.disaster, self.snapshots, self.dropped_bucket, self.lost_datacenter, self.needless_restore
         (scene,) = self.random.choices(scenes, weights=(5, 3, 1, 1, 1))
         self.machine.note(f"== {scene.__name__}")
-        self.oracle.in_turn = InTurn(self.oracle, self.random) if self.shape.datacenters > 1 else None
+        self.oracle.in_turn = InTurn(self.oracle, self.random)
         scene(**{"restores": True} if scene == self.snapshots else {})
         self.oracle.in_turn = None
 
