@@ -15,9 +15,10 @@ from crdtkv.cli.output import complain
 from crdtkv.client.client import Client
 from crdtkv.client.internal import executor_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
-from crdtkv.errors import NoNodeReachable
+from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.features import features_of
 from crdtkv.operations.buckets import live_buckets
+from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, in_each
 from crdtkv.ring.catalog import GRACE, PAUSED
 from crdtkv.ring.restores import Restores, restores_from
@@ -33,14 +34,17 @@ async def restore_buckets(
     may_relocate: bool,
     refuses: bool,
     distant: Statuses,
+    others: DistantRestore,
     clients: dict[str, Client],
 ) -> BucketsSince:
     """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused.
 
     If it `refuses`, those that are rebuilt from nothing refuse applications from now on. The `distant` data centers
-    are running, so they follow changes of buckets, and are not left out (`operations.distant_restore`).
+    are running, so they follow changes of buckets, and are not left out: `others` deals with them.
     """
     check_version(clients, max(node.cluster_version for node in backup.nodes))
+    if distant:
+        await others.begin(clients)
     saved = {name: bucket for name, bucket in backup.buckets.items() if name in selected or not selected}
     live = await live_buckets(next(iter(clients.values())), cluster)
     nodes = [node for _, _, node in answering(await statuses_of(clients))]
@@ -55,6 +59,8 @@ async def restore_buckets(
     running = {*clients, *distant}
     may_alter = has_catalog and has_new_disks(backup, clients, distant) and len(running) == len(cluster.datacenters)
     plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
+    if not refuses:
+        _check_not_distant({name: live[name].options for name in saved if name in live}, plan, distant)
     for note in plan.notes:
         complain(note)
     ended = {name for node in nodes for name in restores_from(node.restores).ended}
@@ -76,6 +82,7 @@ async def restore_buckets(
             for datacenter in holders[name] or cluster.datacenters
             if datacenter not in running
         ]
+        await others.reserve(backup, {name: BucketConfig(**plan.create[name]).placement for name in created}, clients)
         await _refuse_applications(created, rebuilt, left_out, clients)
     await _carry_out(plan, clients)
     for name, options in (plan.create | plan.alter).items():
@@ -89,6 +96,17 @@ async def restore_buckets(
     restored, is_sole = anew.intersection(ended, live), len(backup.nodes) == 1
     lacked = _forgotten_ms(backup, saved.keys() - (anew - restored), restored)
     return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, lacked)
+
+
+def _check_not_distant(existing: dict[str, dict[str, Any]], plan: BucketPlan, distant: Statuses) -> None:
+    """Refuse to restore a bucket that keeps serving in a distant data center, where no write could be seen in time."""
+    buckets = existing | plan.create | plan.alter
+    for datacenter in distant:
+        if names := sorted(name for name, one in buckets.items() if datacenter in (one["datacenters"] or distant)):
+            raise InvalidRequest(
+                f"nothing was restored: {datacenter} answers only through NATS, and would have to refuse applications "
+                f"for {', '.join(names)}. Run the command without --online and --prefix"
+            )
 
 
 def _forgotten_ms(backup: "Backup", buckets: set[str], restored: frozenset[str]) -> dict[str, int]:

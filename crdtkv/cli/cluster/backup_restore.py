@@ -89,16 +89,17 @@ def restore(
     listed as uncertain.
 
     If only NATS connects the data centers, run the command in each of them in turn: it exits with 1 while another one
-    waits for that.
+    waits for that. With --allow-incomplete, the others count as down.
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     refuses = not (online or prefix)
-    # Before a long download. A distant data center that may neither stop serving nor be waited for counts as down.
-    datacenters, distant = asyncio.run(_available(cluster, allow_incomplete, refuses or not allow_incomplete))
-    others = _begun(cluster, datacenters, {} if dry_run else distant)
+    datacenters, distant = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
+    others = DistantRestore(cluster, distant, complain)
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
     purpose = _run(cluster, datacenters, _rebuilding)
-    held = partial(_tell_held, cluster, datacenters, selected, os.fsencode(prefix))
+    held = partial(
+        _tell_held, cluster, datacenters, selected, os.fsencode(prefix), others if distant and not dry_run else None
+    )
     data = opened(places, name, cache, allow_incomplete, at, selected, purpose, os.fsencode(prefix), held)
     with cluster_time.following(clock), data as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
@@ -113,7 +114,7 @@ def restore(
         since = _run(
             cluster,
             datacenters,
-            partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses, distant),
+            partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses, distant, others),
         )
         placements = with_live_buckets(cluster, datacenters[0]).placements
         read: Read = partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True)
@@ -121,7 +122,7 @@ def restore(
             read = _run(
                 cluster,
                 datacenters,
-                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge, refuses),
+                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge),
             )
         noted = _progress_of(backup, [sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])], restart)
         listed = ListedKeys(state_directory(), cluster, ["restore", sorted(selected), prefix], complain)
@@ -132,7 +133,15 @@ def restore(
 
             async def restore_keys(clients: dict[str, Client]) -> int:
                 work = Restore(
-                    clients, placements, tally, cluster.repair.max_mib_per_s, merge, sets_aside, since, doubts
+                    clients,
+                    placements,
+                    tally,
+                    cluster.repair.max_mib_per_s,
+                    merge,
+                    sets_aside,
+                    since,
+                    doubts,
+                    others.spared,
                 )
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
@@ -153,7 +162,7 @@ def restore(
         _note_outdated(outdated, _run(cluster, datacenters, find_outdated))  # collection has gone on meanwhile
     _report(json_output, time.monotonic() - began, tally, set_aside, outdated)
     listed.forget()
-    if not (is_done or allow_incomplete):
+    if not is_done:
         raise typer.Exit(EXIT_NO)
 
 
@@ -176,19 +185,18 @@ def abandon(
         await change_restores(clients, lambda known: known.changed(end=waiting, ends_wait=not names))
         return waiting
 
-    ended = _run(cluster, [*(cluster if datacenter is None else only(cluster, datacenter)).datacenters], end)
+    datacenters = [*(cluster if datacenter is None else only(cluster, datacenter)).datacenters]
+    try:
+        ended = _run(cluster, datacenters, end)
+    except NoNodeReachable as error:
+        if len(datacenters) > 1:
+            raise NoNodeReachable(f"{error}; to end the wait in one data center, pass --dc") from None
+        raise
     if ended or not names:
         say(f"no longer waiting for a restore: {', '.join(sorted(ended))}" if ended else "no bucket was waiting")
     if names - ended:
         complain(f"not waiting for a restore: {', '.join(sorted(names - ended))}")
         raise typer.Exit(EXIT_NO)
-
-
-def _begun(cluster: ClusterConfig, datacenters: list[str], distant: Statuses) -> DistantRestore:
-    others = DistantRestore(cluster, distant, complain)
-    if distant:
-        _run(cluster, datacenters, others.begin)
-    return others
 
 
 def _progress_of(backup: "Backup", task: list[object], restart: bool) -> RestoreProgress:
@@ -228,10 +236,10 @@ def _doubt(tell: Callable[[str], None], key: Key, reason: str) -> None:
     tell(f"uncertain: {key!r}: {reason}")
 
 
-async def _available(
-    cluster: ClusterConfig, may_be_incomplete: bool, may_be_distant: bool
-) -> tuple[list[str], Statuses]:
+async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> tuple[list[str], Statuses]:
     """Return the data centers that can take a restore from here, and distant ones: all, unless it `may_be_incomplete`.
+
+    In that case a distant one counts as down: scripts of earlier releases rely on it to keep serving its buckets.
 
     Raises:
         NoNodeReachable: one cannot.
@@ -239,9 +247,11 @@ async def _available(
     async with connected(cluster, cluster.datacenters) as clients:
         statuses = await statuses_of(clients)
     is_any_missing = len(statuses) < len(cluster.datacenters)
-    distant = distant_in(await ask_everybody(cluster)) if is_any_missing and may_be_distant else {}
+    distant = distant_in(await ask_everybody(cluster)) if is_any_missing else {}
     statuses |= distant
     problems = {name: f"no node of {name} answers" for name in cluster.datacenters if name not in statuses}
+    if may_be_incomplete:
+        problems |= {name: f"{name} answers only through NATS, so it counts as down" for name in distant}
     for name, nodes in statuses.items():
         if any(node and node.lost_shards for node in nodes.values()):
             problems[name] = f"{name} has shards with no intact replica: first run `crdtkv accept-loss --dc {name}`"
@@ -259,9 +269,16 @@ async def _rebuilding(clients: dict[str, Client]) -> Purpose:
 
 
 def _tell_held(
-    cluster: ClusterConfig, datacenters: list[str], selected: list[str], prefix: bytes, tell: Callable[[bytes], None]
+    cluster: ClusterConfig,
+    datacenters: list[str],
+    selected: list[str],
+    prefix: bytes,
+    others: DistantRestore | None,
+    tell: Callable[[bytes], None],
 ) -> None:
     """Pass on the keys that the cluster shows. It may be behind their deletes, as after disk snapshots."""
+    if others:  # they may show keys that no scan here finds
+        _run(cluster, datacenters, others.compare)
     placements = with_live_buckets(cluster, datacenters[0]).placements
     scanned, counts = progress_lines(lambda count: f"scanning the cluster: {count:,} keys"), itertools.count(1)
 
