@@ -2,7 +2,8 @@
 
 A StatefulSet runs the pods from 0 up to its number of replicas. So the lowest missing node joins and the highest one
 leaves, and the replicas follow the ring: they always cover it, and drop only past nodes that it no longer has. All of
-that is derived from the ring and the scale in each round, so the autoscaler may be killed at any moment.
+that is derived from the ring and the scale in each round, so the autoscaler may be killed at any moment. A round lasts
+as long as its ring change, so pods that somebody else removes meanwhile are put back at once (`Pods.keep`).
 
 Volumes are left alone. A node leaves the ring only when it holds nothing, so its volume can be used again.
 """
@@ -27,6 +28,7 @@ STARTS_WITHIN_S = 900.0
 #: A node refuses a disk with stale entries only while it is outside the ring. So it must stay up for so many probes.
 STEADY_PROBES = 5
 PROBE_EVERY_S = 1.0
+KEEP_EVERY_S = 2.0
 #: Matches `ring.changes.described`, unless the node is lost or away.
 _JOIN_OR_LEAVE = re.compile(r"(?P<node>\S+): weight (0 → (?P<weight>[\d.]+)|[\d.]+ → 0)")
 
@@ -42,6 +44,9 @@ class Pods:
         self._scale = scale
         self._config = config
         self._say = say
+        #: The replicas that the ring, or a node about to join, was last known to need.
+        self._needed = 0
+        self._resizing = asyncio.Lock()
 
     async def start(self, node: str) -> None:
         """Create the pod of a node, and wait until it runs. Raises `ScaleError`."""
@@ -66,14 +71,20 @@ class Pods:
         is_agreed = all((node := nodes.get(name)) and node.epoch == told.epoch for name in told.ring)
         await self._cover([*told.ring], is_exact=is_agreed and not told.ring_change)
 
+    async def keep(self) -> None:
+        """Put back the needed pods that somebody else has removed. Raises `ScaleError`."""
+        await self._cover([])
+
     async def _cover(self, names: list[str], is_exact: bool = False) -> None:
         # By the name, because the ring may have a pod that the file no longer lists.
         parts = [name.rpartition("-") for name in names]
         ordinals = [int(number) for stem, _, number in parts if stem == self._scale.name and number.isdecimal()]
-        needed, replicas = max(ordinals, default=0) + 1, await self._scale.replicas()
-        if needed > replicas or (is_exact and needed < replicas):
-            await self._scale.resize(needed)
-            self._say(f"statefulset/{self._scale.name}: {replicas} → {needed} replicas")
+        async with self._resizing:
+            self._needed = needed = max(max(ordinals, default=0) + 1, 0 if is_exact else self._needed)
+            replicas = await self._scale.replicas()
+            if needed > replicas or (is_exact and needed < replicas):
+                await self._scale.resize(needed)
+                self._say(f"statefulset/{self._scale.name}: {replicas} → {needed} replicas")
 
     def _is_running(self, name: str) -> bool:
         node = self._config.nodes[self.names.index(name)]
@@ -98,6 +109,22 @@ class PodAutoscaler(Autoscaler):
     ) -> None:
         super().__init__(client, rules, measure_s, pods, say, complain)
         self._pods = pods
+
+    async def run(self, configured: Callable[[], ClusterConfig]) -> None:
+        """Decide again and again, and keep the pods meanwhile, until canceled."""
+        keeping = asyncio.create_task(self._keep_pods())
+        try:
+            await super().run(configured)
+        finally:
+            keeping.cancel()
+
+    async def _keep_pods(self) -> None:
+        while True:
+            await asyncio.sleep(KEEP_EVERY_S)
+            try:
+                await self._pods.keep()
+            except ScaleError as error:
+                self._complain(str(error))
 
     async def _ring(self) -> tuple[list[str], Nodes]:
         try:

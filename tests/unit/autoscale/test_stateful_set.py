@@ -1,5 +1,6 @@
 """The replicas of a StatefulSet follow the ring, through a stand-in for the Kubernetes API server."""
 
+import asyncio
 import json
 import ssl
 import threading
@@ -18,6 +19,7 @@ from crdtkv.local.ports import free_ports
 from crdtkv.ring.load_balance import ScalingRules
 from crdtkv.security.authority import create_authority, issue
 from crdtkv.security.principal import NATS, Principal
+from tests.integration.waiting import eventually
 
 
 def configured(*ordinals):
@@ -170,6 +172,26 @@ async def test_a_stalled_join_or_leave_from_before_a_restart_is_aborted(pods, mo
     with pytest.raises(InvalidRequest, match="in progress"):
         await autoscaler._ring()
     assert changes == requested
+
+
+async def test_pods_that_are_removed_by_hand_during_a_ring_change_are_put_back(api, pods, config, monkeypatch):
+    monkeypatch.setattr(stateful_set, "KEEP_EVERY_S", 0.01)
+    joining = {"change": "eu-3: weight 0 → 1", "waits_for": []}
+    autoscaler, _ = autoscaler_of(pods, ring_of(1, 1, 1, 0, former_shards=0), ring_change=joining)
+    running = asyncio.create_task(autoscaler.run(lambda: config))
+    try:
+        for by_hand in (3, 0):
+            api.replicas = by_hand
+            await eventually(api.scale.replicas, lambda replicas: replicas == 4)
+    finally:
+        running.cancel()
+
+
+async def test_pods_that_have_left_are_not_put_back(api, pods):
+    for nodes in (ring_of(1, 1, 1, 1, 1), ring_of(1, 1, 1)):
+        await pods.follow(nodes["eu-0"], nodes)
+    await pods.keep()
+    assert api.replicas == 3
 
 
 async def test_a_refusal_is_reported_and_a_replaced_token_is_used(api, tmp_path):
