@@ -52,22 +52,18 @@ def install():
 def load():
     """Load grows the ring to five nodes, and its end shrinks it. The other nodes keep running, and volumes stay."""
     before = processes(*FIRST)
-    release("upgrade", minNodes=3, maxNodes=5, autoscaler={"targetWait": max(0.01, round(4 * _wait_ms(), 3))})
+    # The wait under the steady load varies tenfold with the machine's other work, so no target lies safely above it.
+    # A node with at most ten requests a second (`load_meter.NOTICED_PER_S`) reports none, on any machine.
+    tell_writer("slow")
+    release("upgrade", minNodes=3, maxNodes=5, autoscaler={"targetWait": 0.01})
     tell_writer("load")
     resize_to(5)
     tell_writer("unload")
     resize_to(3)
     release("upgrade", minNodes=0, maxNodes=0)
+    tell_writer("steady")
     assert processes(*FIRST) == before
     assert get("persistentvolumeclaims", "data-eu-4")["status"]["phase"] == "Bound"
-
-
-def _wait_ms():
-    """Return how long requests wait for a node's thread with only the writer's steady load, on this machine."""
-    before, began_s = [status(name)["figures"]["step_wait_integral"] for name in FIRST], time.monotonic()
-    time.sleep(10)
-    waited = sum(status(name)["figures"]["step_wait_integral"] for name in FIRST) - sum(before)
-    return 1000 * waited / len(FIRST) / (time.monotonic() - began_s)
 
 
 def killed_autoscaler():

@@ -13,6 +13,7 @@ import time
 import crdtkv
 
 PORT = 7000
+PAUSES_S = {"steady": 0.2, "slow": 1.0}
 LOADERS, LOAD_PAUSE_S = 12, 0.01
 
 
@@ -27,7 +28,7 @@ class Writer:
         self.kept, self.deleted = {}, set()
         self.counted = self.attempted = self.succeeded = 0
         self.failed = collections.Counter()
-        self.is_paused = False
+        self.is_paused, self.pace = False, "steady"
         self.turns, self.loaders = set(), []
 
     async def attempt(self, call):
@@ -42,7 +43,7 @@ class Writer:
 
     async def run(self):
         for number in itertools.count():
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(PAUSES_S[self.pace])
             if not self.is_paused:
                 self.turns = {one for one in self.turns if not one.done()} | {asyncio.create_task(self.turn(number))}
 
@@ -100,6 +101,8 @@ class Writer:
             case ["unload"]:
                 while self.loaders:
                     self.loaders.pop().cancel()
+            case ["slow" | "steady" as pace]:
+                self.pace = pace
             case ["pause" | "resume" as command]:
                 self.is_paused = command == "pause"
                 await asyncio.gather(*self.turns)
