@@ -58,7 +58,9 @@ def corrected(found: Topology, known: Topology) -> Topology:
     A disk that replaced another one counts only if it names that one as the disk it has learned to replace.
     """
     right = _with_ring_of(known, found) if known.ring_version > found.ring_version else found
-    nodes = tuple(_corrected(node, known.node(node.name)) for node in right.nodes)
+    # A node that was removed, and is joining again, has nothing to do with the disk that was known under its name.
+    is_later = found.ring_version > known.ring_version
+    nodes = tuple(node if is_later and node.is_new else _corrected(node, known.node(node.name)) for node in right.nodes)
     datacenters = joined(found.datacenters, known.datacenters)
     version = known.cluster_version
     if _share_a_disk(found, known):

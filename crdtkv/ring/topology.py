@@ -70,6 +70,11 @@ class RingNode:
         return self.is_lost or (self.weight_back > 0 and not self.weight_after)
 
     @property
+    def is_new(self) -> bool:
+        """Whether this node was added to a running ring, and has yet to enter its disk."""
+        return not (self.incarnation or self.weight or self.weight_back)
+
+    @property
     def weight_after(self) -> float:
         """The weight after the change that is under way, if there is one."""
         return self.weight if self.next_weight is None else self.next_weight

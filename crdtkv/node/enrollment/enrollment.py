@@ -12,6 +12,9 @@ once, unless its disk replaces an earlier one: the bucket may be lost, and the d
 although the cluster is old. The disk itself may know that, or another node remembers another incarnation of this node.
 So the node waits until a node on another host has sent its row about this node, but not longer than `HEARSAY_S`.
 
+A node that joins a running ring must be empty. Any entries are from before its removal, and may have been deleted
+since, so it stops instead of entering its disk. (The host refuses such a disk only while the node is outside the ring.)
+
 A learner is not promoted while one of its shards has no intact replica (`lost_shards`). One that has learned from other
 learners, from nodes that wait to be filled, or from nobody, also fetches from the other data centers.
 
@@ -186,6 +189,12 @@ class Enrollment(Scheduled):
             self._judge()
         elif not self._was_learner and not self._has_moved():
             return
+        if self._joins_with_entries():
+            self._propose_at = now_s + PROPOSE_EVERY_S
+            self._step.effects.stop = (
+                f"{self._cluster.node} is joining the ring of {self._cluster.datacenter}, but its disk holds stale "
+                "entries: delete its data directory, then start it again"
+            )
         if now_s < self._propose_at or self._is_waiting:
             return
         if self._cluster.is_quarantined and self._old_copy.is_suspect:
@@ -202,6 +211,10 @@ class Enrollment(Scheduled):
     @property
     def _is_waiting(self) -> bool:
         return self._waits_until is not None or self._continuity.waits_until is not None
+
+    def _joins_with_entries(self) -> bool:
+        mine = self._cluster.ring.topology.node(self._cluster.node)
+        return mine is not None and mine.is_new and bool(self._store.scan(*rows.DATA_RANGE, 1))
 
     def _has_moved(self) -> bool:
         """Return whether the document has another address for this node."""
