@@ -14,6 +14,8 @@ So the node waits until a node on another host has sent its row about this node,
 
 A node that joins a running ring must be empty. Any entries are from before its removal, and may have been deleted
 since, so it stops instead of entering its disk. (The host refuses such a disk only while the node is outside the ring.)
+A node that has left, and holds nothing, forgets the document. Its disk may be used again after the cluster was rebuilt,
+and the old document would then replace the new one by its higher epoch.
 
 A learner is not promoted while one of its shards has no intact replica (`lost_shards`). One that has learned from other
 learners, from nodes that wait to be filled, or from nobody, also fetches from the other data centers.
@@ -185,6 +187,8 @@ class Enrollment(Scheduled):
             # Another node changed it first: propose again, but with a pause if that was a process of the same name.
             self._propose_at = now_s + PROPOSE_EVERY_S if self._is_usurped() else 0.0
             self._judge()
+            if self._cluster.ring.topology.node(self._cluster.node) is None and not self._has_entries():
+                self._store.delete(rows.TOPOLOGY)
         elif self._cluster.is_quarantined:
             self._judge()
         elif not self._was_learner and not self._has_moved():
@@ -214,7 +218,10 @@ class Enrollment(Scheduled):
 
     def _joins_with_entries(self) -> bool:
         mine = self._cluster.ring.topology.node(self._cluster.node)
-        return mine is not None and mine.is_new and bool(self._store.scan(*rows.DATA_RANGE, 1))
+        return mine is not None and mine.is_new and self._has_entries()
+
+    def _has_entries(self) -> bool:
+        return bool(self._store.scan(*rows.DATA_RANGE, 1))
 
     def _has_moved(self) -> bool:
         """Return whether the document has another address for this node."""

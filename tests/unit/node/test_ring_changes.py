@@ -9,6 +9,7 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.events import AMPLE, SPENT, DiskSpace, Received
 from crdtkv.ring.changes import joining
 from crdtkv.ring.topology import FILLING, JOINT, RingNode
+from crdtkv.storage import rows
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, RingRequest, StatusReply
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import Refusal, ReplicaEntry, WriteReplica
@@ -34,6 +35,14 @@ def test_a_node_that_leaves_gives_away_what_it_has(ring: Ring) -> None:
     assert ring.holders() == sorted(set(ring.names) - {leaving})
     ring.stop(leaving)
     assert ring.read(at=ring.homes[0]) is not None
+
+
+def test_a_node_that_has_left_keeps_no_document_to_impose_on_a_rebuilt_cluster(ring: Ring) -> None:
+    leaving = ring.homes[0]
+    ring.mutate("put", b"1")
+    ring.change("leave", leaving)
+    ring.run(20)
+    assert [name for name, store in ring.stores.items() if store.get(rows.TOPOLOGY) is None] == [leaving]
 
 
 def test_weight_0_makes_a_node_give_away_everything_and_stay(ring: Ring) -> None:
