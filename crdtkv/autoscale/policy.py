@@ -57,6 +57,10 @@ class Policy:
         """Judge the `nodes` with a share of the ring, under a `load`. An impossible move is None."""
         size = len(nodes)
         use, reason = self._use_of(load, size)
+        if size < self._rules.least:
+            reason = f"{size} nodes are fewer than the minimum of {self._rules.least}"
+        elif size > self._rules.most:
+            reason = f"{size} nodes are more than the maximum of {self._rules.most}"
         if 0 < self._size < size or any(node and node.former_shards for node in nodes.values()):
             self._moved_s = now_s
         self._size = size

@@ -85,3 +85,17 @@ def test_the_wait_decides_unless_only_cpu_use_is_known_or_wanted(rules, load, st
     nodes = holding(ring, GB, DISK)
     both = move_to(joined(ring), nodes), move_to(left(ring), nodes)
     assert [decisions.decide(now_s, load, nodes, *both, MIB_PER_S).step for now_s in (0, 700)] == [0, step]
+
+
+@pytest.mark.parametrize(
+    ("rules", "verdict"),
+    [
+        (ScalingRules(5, 5), (1, "4 nodes are fewer than the minimum of 5")),
+        (ScalingRules(3, 3), (-1, "4 nodes are more than the maximum of 3")),
+    ],
+)
+def test_a_change_that_the_bounds_demand_is_not_put_down_to_the_load(rules, verdict):
+    ring = ring_of(4)
+    nodes = holding(ring, GB, DISK)
+    both = move_to(joined(ring), nodes), move_to(left(ring), nodes)
+    assert policy.Policy(rules).decide(0, policy.Load(0.6), nodes, *both, MIB_PER_S) == verdict
