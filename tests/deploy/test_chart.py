@@ -139,6 +139,8 @@ def test_backups_and_archive_are_optional_and_cover_the_same(plain, full):
         ({"nodes": 6}, "config lists 5 in eu: add spares"),
         ({"nodes": 2}, "at least 3 nodes"),
         ({"minNodes": 5, "maxNodes": 4}, "must not exceed"),
+        ({"nodes": 9, "minNodes": 3, "maxNodes": 5}, "nodes (9) contradicts"),
+        ({"nodes": 3, "minNodes": 4}, "nodes (3) contradicts"),
         ({"node": 4}, "'node' not allowed"),
         ({"datacenter": "us"}, "that lists us"),
         ({"config": EXAMPLE.read_text().replace("crdtkv-eu", "other")}, "in the namespace crdtkv-eu, node 0"),

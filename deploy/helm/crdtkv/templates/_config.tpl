@@ -45,6 +45,8 @@
 {{- $replicas := min $first ($own.replication_factor | default 3) | int -}}
 {{- if gt $most (len $own.nodes) -}}
   {{- fail (printf "%d nodes are requested, but config lists %d in %s: add spares, and run `crdtkv provision` again" $most (len $own.nodes) $name) -}}
+{{- else if and .Values.nodes (or (lt $nodes $least) (gt $nodes $most)) -}}
+  {{- fail (printf "nodes (%d) contradicts minNodes or maxNodes: set either a fixed size or the bounds" $nodes) -}}
 {{- else if gt $least $most -}}
   {{- fail (printf "minNodes (%d) must not exceed maxNodes (%d)" $least $most) -}}
 {{- else if lt $least $replicas -}}
