@@ -92,6 +92,8 @@ class Autoscaler:
         """Measure for a while, and let a node join or leave if that is due."""
         in_ring, _ = await self._ring()
         members = [node for node in config.nodes if node.name in in_ring]
+        if unlisted := sorted({*in_ring} - {node.name for node in members}):
+            raise InvalidRequest(f"{', '.join(unlisted)}: in the ring, but not in the configuration; not scaling")
         use = await measured(members, self._measure_s, config.security)
         in_ring, nodes = await self._ring()
         if silent := [name for name in in_ring if name not in use or nodes.get(name) is None]:

@@ -194,6 +194,12 @@ async def test_pods_that_have_left_are_not_put_back(api, pods):
     assert api.replicas == 3
 
 
+async def test_a_member_that_a_rollback_took_out_of_the_file_is_named_and_keeps_its_pod(api, pods, config):
+    with pytest.raises(InvalidRequest, match="eu-5: in the ring, but not in the configuration"):
+        await autoscaler_of(pods, ring_of(1, 1, 1, 1, 1, 1))[0]._decide(config)
+    assert api.replicas == 6
+
+
 async def test_a_refusal_is_reported_and_a_replaced_token_is_used(api, tmp_path):
     api.token = "second"
     with pytest.raises(ScaleError, match="Kubernetes answers 401"):
