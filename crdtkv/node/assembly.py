@@ -376,7 +376,7 @@ def assemble(  # noqa: PLR0915
         clocks=clocks,
         remote_service=remote_service,
         restoring=Restoring(kernel, replica, keys, applier, comparison.pages, calls_max),
-        pages=ShardPages(kernel, store, entries.commits, comparison.trees),
+        pages=ShardPages(kernel, store, entries.commits, comparison.trees, comparison.queue.job),
         remote_forwarding=remote_forwarding,
         datacenter_changes=datacenter_changes,
         datacenter_life=datacenter_life,

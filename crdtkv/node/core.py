@@ -168,6 +168,7 @@ class NodeCore:
             parts.hot_keys,
             parts.traffic,
             parts.inheritance,
+            parts.anti_entropy.queue,
             from_client,
             from_node,
         )

@@ -18,11 +18,13 @@ from crdtkv.node.kernel.requester import Withdrawals
 from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
+from crdtkv.node.repair.leaf_queue import LeafQueue
 from crdtkv.node.replica.generations import is_stale_write
 from crdtkv.node.requests.admission import ADMITTED, Admission
 from crdtkv.node.requests.bucket_traffic import BucketTraffic
 from crdtkv.node.requests.hot_keys import HotKeys
 from crdtkv.node.requests.restoring_buckets import without_restoring
+from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.client_messages import (
     ErrorReply,
     RepairRequest,
@@ -83,6 +85,7 @@ class Dispatch:
         hot_keys: HotKeys,
         traffic: BucketTraffic,
         inheritance: Inheritance,
+        pages: LeafQueue,
         from_client: Mapping[type, Callable[[Peer, Any], None]],
         from_node: Mapping[type, Callable[[str, Any], None]],
     ) -> None:
@@ -98,6 +101,7 @@ class Dispatch:
         self._hot_keys = hot_keys
         self._traffic = traffic
         self._inheritance = inheritance
+        self._pages = pages
         self._from_client = from_client
         self._from_node = from_node
         self._dropped_lines = LineRate()
@@ -172,7 +176,7 @@ class Dispatch:
         else:
             self._serve(node, epoch, message)
 
-    def _serve(self, node: str, epoch: int, request: Any) -> None:
+    def _serve(self, node: str, epoch: int, request: Any, has_turn: bool = False) -> None:
         """Carry out another node's request on this replica, if the request has this replica's epoch."""
         kind = type(request)
         handler = self._from_node.get(kind)
@@ -187,6 +191,8 @@ class Dispatch:
             self._refuse_node(node, request, "wrong_epoch", [self._cluster.epoch])
         elif self._cluster.stale and is_stale_write(self._cluster, node, request):
             self._refuse_node(node, request, MOVED, [])
+        elif (kind is ReadShard or kind is CheckHeld) and not has_turn:
+            self._pages.add(partial(self._serve, node, epoch, request, True), checks_itself=True)
         elif kind is not RootsRequest or not self._inheritance.defers(node, partial(self._serve, node, epoch, request)):
             self._load.served += len(request.rows) // APPLY_WIDTH if kind is ApplyEntries else len(_numbers_in(request))
             if kind is WriteReplicas or kind is DigestRead:

@@ -109,7 +109,8 @@ class Stepper:
         self._arm()
         if self._stepped is not None:
             self._stepped()
-        if self._core.parts.kernel.cluster.has_clients:  # otherwise background work may take the thread
+        pace = self._core.parts.kernel.step.pace
+        if pace.has_clients and 2 * pace.cost_s < pace.slice_s:  # more nodes would not shorten a background slice
             took_s = time.monotonic() - now.monotonic_s
             self.wait_integral += took_s * took_s / 2
 

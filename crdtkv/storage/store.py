@@ -18,6 +18,11 @@ Row = tuple[bytes, bytes]
 SCAN_BYTES = 512 * 1024
 
 
+def size_of(found: list[Row]) -> int:
+    """Return the bytes of the values of some rows."""
+    return sum([len(value) for _, value in found])
+
+
 def is_whole(found: list[Row], limit: int, limit_bytes: int = SCAN_BYTES) -> bool:
     """Return whether a scan with these limits reached the end of its range."""
     return len(found) < limit and sum(len(value) for _, value in found) < limit_bytes

@@ -134,8 +134,8 @@ def epoch_unchecked() -> Any:
     """Requests of another ring epoch are served."""
     serve = Dispatch._serve
 
-    def wrong(self: Dispatch, node: str, epoch: int, request: Any) -> None:
-        serve(self, node, self._cluster.epoch, request)
+    def wrong(self: Dispatch, node: str, epoch: int, request: Any, has_turn: bool = False) -> None:
+        serve(self, node, self._cluster.epoch, request, has_turn)
 
     return replaced(Dispatch, "_serve", wrong)
 

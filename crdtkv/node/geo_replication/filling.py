@@ -171,7 +171,7 @@ class Filling(Route):
         if entries.is_stalled or not entries.has_disk_space:
             self._has_room_at = now_s + STALLED_S
             return
-        self._copying.request_pages(may_take_longer=False)
+        self._copying.request_pages()
         self.is_active = self._copying.is_waiting
 
     # The methods of `Route`.

@@ -17,6 +17,7 @@ from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import BEHIND, Call
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.replica.disk_gate import Preread
 from crdtkv.node.replica.replica import Replica
@@ -26,6 +27,8 @@ from crdtkv.wire.node_messages import HandOff, ReplicaSuperseded, ReplicaWritten
 
 BATCH_HINTS = 64
 BATCH_BYTES = 256 * 1024
+#: What a hint costs its target.
+HINT_S = 60e-6
 DELIVERY_TIMEOUT_S = 5.0
 RETRY_S = 1.0
 _MIB = 1024 * 1024
@@ -55,6 +58,7 @@ class HintDelivery(Scheduled):
         self._anti_entropy = anti_entropy
         self._keys = keys
         self._bytes_per_s = config.max_mib_per_s * _MIB
+        self._job = Job(kernel.step.pace, HINT_S, REPAIR_SHARE)
         self._next_at = 0.0
         self._under_way = 0
         self._last_target = ""
@@ -65,7 +69,8 @@ class HintDelivery(Scheduled):
         """Return when the next delivery is due, None if no target can be reached."""
         if self._preread.is_waiting:
             return None
-        return self._next_at if len(self._hints) and not self._under_way and self._target() is not None else None
+        can_begin = len(self._hints) and not self._under_way and self._target() is not None
+        return max(self._next_at, self._job.due_at_s) if can_begin else None
 
     def run_due(self) -> None:
         """Begin a delivery, if it is time; called at the end of every step."""
@@ -74,18 +79,20 @@ class HintDelivery(Scheduled):
         if not len(self._hints) or self._under_way or self._step.now.monotonic_s < self._next_at:
             return
         target = self._target()
-        if target is not None:
-            self._preread.run(partial(self._hints.rows_of_first, target, BATCH_HINTS), partial(self._begin, target))
+        if target is not None and not self._preread.is_waiting and self._job.takes_turn():
+            most = self._job.rows(BATCH_HINTS)
+            self._preread.run(partial(self._hints.rows_of_first, target, most), partial(self._begin, target, most))
 
-    def _begin(self, target: str) -> None:
+    def _begin(self, target: str, most: int) -> None:
         if target != self._target():
             return
         self._last_target = target
-        size = 0
-        for hint in self._hints.first(target, BATCH_HINTS):
+        size, hints = 0, self._hints.first(target, most)
+        for hint in hints:
             if size >= BATCH_BYTES:
                 break
             size += self._deliver(hint)
+        self._job.charge(len(hints), size)
         self._next_at = max(self._next_at, self._step.now.monotonic_s + size / self._bytes_per_s)
 
     def ended(self, hint: Hint, is_taken: bool) -> None:

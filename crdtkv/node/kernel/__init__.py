@@ -4,6 +4,7 @@
   effects, and when they may release held effects.
 - `kernel`: the three objects that every part gets: the view of the cluster (`cluster_view`, with the responsible
   replicas of a key, `responsible`), the current step (`step`), the requests in flight (`calls`).
+- `pace`: the turns of background work.
 - `standing`: what the data center may do now.
 - `keys`, `requester`, `stats`: checked keys, the client of a request, counters.
 

@@ -439,12 +439,8 @@ class ClusterView(ShardMap):
         #: By node, this one included; and when the report of this one last changed, monotonic.
         self._staleness: dict[str, Staleness] = {}
         self.staleness_changed_s = 0.0
-        #: The nodes with so many requests that background work would slow them down.
-        self.busy: frozenset[str] = frozenset()
         #: The nodes that must not fill this one, because their disks may be old copies (`tombstone_gc.old_copy`).
         self.distrusted: frozenset[str] = frozenset()
-        #: Whether this node has requests of clients. Unlike `busy`, this does not count the writes of upkeep.
-        self.has_clients = False
         #: By node, in seconds: a lower bound of how far its monotonic clock is ahead of this node's.
         self.clocks_ahead_s: dict[str, float] = {}
 

@@ -10,6 +10,7 @@ from crdtkv.node.kernel.agreed_time import AgreedTime
 from crdtkv.node.kernel.effects import CLIENT_BYTES_A_STEP, NODE_BYTES_A_STEP, Effects, OperatorEvent
 from crdtkv.node.kernel.events import Now, Peer
 from crdtkv.node.kernel.holdings import Holdings
+from crdtkv.node.kernel.pace import Pace
 from crdtkv.node.kernel.request_times import RequestTimes
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.wire.messages import Message
@@ -28,6 +29,7 @@ class Step:
         self.now = now
         self.budget = budget
         self.holdings = Holdings()
+        self.pace = Pace(now)
         self.effects = Effects()
         #: The monotonic arrival time of the client's request that the core begins now.
         self.arrived_s = now.monotonic_s
@@ -48,6 +50,7 @@ class Step:
         """Begin a step; return its effects, to which the parts add."""
         self._clocks = now
         self.follow_time()
+        self.pace.begin_step(now)
         self.effects = Effects()
         return self.effects
 

@@ -7,7 +7,7 @@ from crdtkv.node.membership.gossip import Load
 _WEIGHT = 0.25
 #: What remains of that average at a `read` without commits; otherwise one slow fsync would mark an idle node for good.
 _IDLE_DECAY = 0.95
-#: Above this many requests a second, collection and upkeep yield to clients (`tombstone_gc.pace`).
+#: Above this many requests a second, background work yields to clients (`kernel.pace`).
 NOTICED_PER_S = 10
 
 
@@ -19,7 +19,6 @@ class LoadMeter:
 
     def __init__(self, kernel: Kernel) -> None:
         self._step = kernel.step
-        self._cluster = kernel.cluster
         self._calls = kernel.calls
         #: The number of requests of other nodes that were carried out so far.
         self.served = 0
@@ -38,7 +37,7 @@ class LoadMeter:
         seconds = max(now_s - self._read_at, 1e-3)
         of_clients = requests - self._requests_before
         rate = round((of_clients + self.served - self._served_before) / seconds)
-        self._cluster.has_clients = of_clients + self.for_other_clients > NOTICED_PER_S * seconds
+        self._step.pace.has_clients = of_clients + self.for_other_clients > NOTICED_PER_S * seconds
         self.for_other_clients = 0
         self._read_at, self._requests_before, self._served_before = now_s, requests, self.served
         commits, (count_before, sum_before_s) = stats.commits, self._commits_before

@@ -33,8 +33,6 @@ from crdtkv.wire.node_messages import MembersPush, MembersReply
 #: The bounds of a row's numbers: generation, heartbeat, incarnation, and four figures of load.
 _BELOW = (MAX_STARTS, MAX_STARTS, 2**64, *([2**48] * len(Load._fields)))
 _NUMBERS = len(_BELOW)
-#: The requests per second from which on a node is busy. Anti-entropy alone makes fewer than 200.
-BUSY_PER_S = 500
 
 
 class Membership(Scheduled):
@@ -113,9 +111,6 @@ class Membership(Scheduled):
                 self._step.effects.send(peer, MembersPush(_flat(self._gossip.greeting().rows)))
         if now_s < self._gossip.next_tick:
             return
-        table = self._gossip.table
-        busy = [node for node in table.nodes if table[node].load.operations_per_s >= BUSY_PER_S]
-        self._cluster.busy = frozenset(busy)
         for peer, push in self._gossip.tick(now_s, self._load()):
             if peer in self._linked:
                 self._step.effects.send(peer, MembersPush(_flat(push.rows)))

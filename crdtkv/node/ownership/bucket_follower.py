@@ -12,6 +12,7 @@ from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.replica.bucket_layout import BucketLayout
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
@@ -118,7 +119,9 @@ class BucketFollower:
 
 
 PAGE_ROWS: Final = 256
-PAUSE_S: Final = 0.01
+#: The cost of deleting an entry; passing over a row costs `1 / PASSED` of that.
+ROW_S: Final = 40e-6
+PASSED: Final = 8
 RETRY_S: Final = 0.5
 
 
@@ -140,7 +143,7 @@ class Purge(Scheduled):
         self._store = store
         self._follower = follower
         self._layout = follower.layout
-        self._next_at = 0.0
+        self._job = Job(kernel.step.pace, ROW_S)
         #: The bucket in progress and its next row, of the key index or else of the entries; then of the expiry queue.
         self._name = ""
         self._row = b""
@@ -158,20 +161,19 @@ class Purge(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when the next page is due."""
-        return self._next_at if self._layout.unpurged else None
+        return self._job.due_at_s if self._layout.unpurged else None
 
     def run_due(self) -> None:
         """Delete the next page, if it is time."""
-        unpurged, now_s = self._layout.unpurged, self._step.now.monotonic_s
-        if not unpurged or now_s < self._next_at:
+        unpurged = self._layout.unpurged
+        if not unpurged or not self._job.takes_turn():
             return
-        self._next_at = now_s + PAUSE_S
         if self._name not in unpurged:
             self._name = unpurged[0]
             self._row = rows.KEY_INDEX + self._name.encode() + b"\0" if is_indexed(self._store) else rows.DATA_RANGE[0]
             self._reminder = rows.EXPIRY_RANGE[0]
         if self._replica.entries.is_stalled:
-            self._next_at = now_s + RETRY_S
+            self._job.rest(RETRY_S)
         elif self._delete_entries() and self._delete_reminders():
             definition = definition_in(self._cluster.ring.topology.buckets, self._name)
             assert definition is not None
@@ -184,7 +186,7 @@ class Purge(Scheduled):
         """Delete a page of entries; return whether none was left."""
         bucket, uses_index = self._name.encode(), self._row.startswith(rows.KEY_INDEX)
         stop = rows.KEY_INDEX + bucket + b"\1" if uses_index else rows.DATA_RANGE[1]
-        found = self._store.scan_keys(self._row, stop, page_rows(self._store, PAGE_ROWS))
+        found = self._store.scan_keys(self._row, stop, page_rows(self._store, self._job.rows(PAGE_ROWS)))
         size = 0
         for row in found:
             storage_key = storage_key_of(row[len(rows.KEY_INDEX) :]) if uses_index else rows.storage_key_in(row)
@@ -195,20 +197,22 @@ class Purge(Scheduled):
             if encoded is None:
                 self._replica.entries.index.remove(storage_key)
             elif not self._replica.release(storage_key, digest_of(storage_key, encoded)):
-                self._next_at += RETRY_S
+                self._job.rest(RETRY_S)
                 break
             self._row = row + b"\0"
             size += len(encoded or b"")
-            if size >= 4 * SCAN_BYTES:
+            if size >= self._job.size(4 * SCAN_BYTES):
                 break
+        self._job.charge(len(found), size)
         return not found
 
     def _delete_reminders(self) -> bool:
         """Go through a page of the expiry queue; return whether it was the last."""
-        limit, bucket = 8 * page_rows(self._store, PAGE_ROWS), self._name.encode()
+        limit, bucket = PASSED * page_rows(self._store, self._job.rows(PAGE_ROWS)), self._name.encode()
         found = self._store.scan_keys(self._reminder, rows.EXPIRY_RANGE[1], limit)
         for row in found:
             if bucket_in(rows.expiry_in(row)[1]) == bucket:
                 self._store.delete(row)
             self._reminder = row + b"\0"
+        self._job.charge(len(found) // PASSED)
         return len(found) < limit

@@ -18,6 +18,7 @@ from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.repair.exchange import ListeningCall
 from crdtkv.node.repair.tree_comparison import Digests, TreeComparison, in_messages
 from crdtkv.node.replica.held_shards import HeldShards
@@ -109,11 +110,10 @@ class HandoverCall(ListeningCall):
         self._ended(is_whole)
 
 
-#: The pause between pages; and before a page is tried again, a shard is read again, or a proposal is repeated.
-PAUSE_S = 0.01
+#: The pause before a page is tried again, a shard is read again, or a proposal is repeated.
 RETRY_S = 1.0
-#: The pause after a page while clients have many requests, in times of what its handover took: nothing is in a hurry.
-YIELD = 6
+#: The cost of reading and dropping an entry.
+ROW_S = 30e-6
 #: What the storage key of every bounded counter contains.
 BOUNDED_COUNTER = f"\0{BoundedCounter.type_tag}\0".encode()
 
@@ -140,7 +140,7 @@ class Cleanup(Scheduled):
         self._rights = rights
         self._outbox = outbox
         self._hints = hints
-        self._next_at = 0.0
+        self._job = Job(kernel.step.pace, ROW_S)
         self._is_handing_over = False
         #: The step of the ring and the shard that are being read, how far, and whether entries were kept on the way.
         self._of = (0, 0)
@@ -165,18 +165,16 @@ class Cleanup(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when to go on; the end of a handover is an event."""
-        return self._next_at if not self._is_handing_over and self.is_due else None
+        return self._job.due_at_s if not self._is_handing_over and self.is_due else None
 
     def run_due(self) -> None:
         """Take the next step, if it is time."""
-        now_s = self._step.now.monotonic_s
-        if self._is_handing_over or now_s < self._next_at or not self.is_due:
+        if self._is_handing_over or not self.is_due or not self._job.takes_turn():
             return
-        self._next_at = now_s + PAUSE_S
         if self._held.leftover:
             self._hand_over(self._held.leftover[0])
         elif not len(self._outbox) and not len(self._hints):
-            self._next_at = now_s + RETRY_S
+            self._job.rest(RETRY_S)
             known = self._cluster.ring.topology
             self._step.effects.held_proposal = Proposal(known, left(known, self._cluster.node))
 
@@ -186,25 +184,21 @@ class Cleanup(Scheduled):
         if self._of != (ring_version, shard):
             self._of, self._after, self._has_kept = (ring_version, shard), b"", False
         after = self._after
-        digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
+        digests, end, _ = self._comparison.digests(shard, range(LEAVES), after, job=self._job)
         try:
             if self._give_rights(digests):
-                digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
+                digests, end, _ = self._comparison.digests(shard, range(LEAVES), after, job=self._job)
         except InsufficientStorage:
-            self._next_at = self._step.now.monotonic_s + RETRY_S
+            self._job.rest(RETRY_S)
             return
         if not digests:
             self._read_up_to(shard, end)
             return
-        began_at = self._step.now.monotonic_s
 
         def ended(is_whole: bool) -> None:
             self._is_handing_over = False
-            now_s = self._step.now.monotonic_s
-            if self._cluster.node in self._cluster.busy:
-                self._next_at = max(self._next_at, now_s + (now_s - began_at) * YIELD)
             if not is_whole:
-                self._next_at = now_s + RETRY_S
+                self._job.rest(RETRY_S)
             elif self.is_due and self._cluster.ring_version == ring_version:
                 self._drop(self._comparison.pages.release(shard, digests, self._outbox.waits_with))
                 self._read_up_to(shard, end)
@@ -238,7 +232,7 @@ class Cleanup(Scheduled):
             return
         if self._has_kept:
             self._has_kept = False
-            self._next_at = self._step.now.monotonic_s + max(PAUSE_S, RETRY_S / len(self._held.leftover))
+            self._job.rest(RETRY_S / len(self._held.leftover))
             self._held.postpone(shard)
         elif self._held.release(shard):
             self._step.stats.count("shards_released")

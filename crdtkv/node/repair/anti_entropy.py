@@ -9,8 +9,7 @@ exchanges follow each other as fast as `max_mib_per_s` allows; so do exchanges t
 unless the disk of this node is full.
 Entries that are being written differ for a moment; repairing them changes nothing.
 
-While the ring changes and no node is lost, nothing is at risk if that takes longer. Then a session yields to clients:
-if the other node has many requests, it pauses after each exchange for as long as that took.
+Beside clients, repair takes half of the thread (`kernel.pace`); while a node is lost or a learner, it does not pause.
 
 A node that gains shards, or has lost its disk, copies them first (`copying`), and begins no exchange meanwhile.
 
@@ -23,7 +22,8 @@ from crdtkv.config.model import RepairConfig
 from crdtkv.errors import InsufficientStorage
 from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.repair.copying import FIRST_PAGE_ROWS, Copying, LocalRoute, arrivals_in
+from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
+from crdtkv.node.repair.copying import FIRST_PAGE_ROWS, MERGED, Copying, LocalRoute, arrivals_in
 from crdtkv.node.repair.exchange import Bounds, ExchangeCall, Findings, Taken, answer
 from crdtkv.node.repair.spans import NEVER_S
 from crdtkv.node.repair.tree_builder import TreeBuilder
@@ -32,7 +32,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.bulk_messages import FillPage
+from crdtkv.wire.bulk_messages import PAGE_ROWS, FillPage
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import GiveEntries
 
@@ -47,6 +47,8 @@ RETRY_S = 1.0
 ROWS_PER_MIB_PER_S = 16
 #: The longest that comparisons wait for the next page of another data center.
 PAGES_WITHIN_MAX_S = 60.0
+#: The cost of storing a row of a page.
+STORED_ROW_S = 30e-6
 
 
 class AntiEntropy(Scheduled):
@@ -62,10 +64,12 @@ class AntiEntropy(Scheduled):
         self._step = kernel.step
         self._replica = replica
         self._comparison = comparison
+        self.queue = comparison.queue
         self._forest: MerkleForest = comparison.forest
         self._config = config
         self.builder = TreeBuilder(kernel, store, comparison.forest, config, replica.entries)
-        self._route = LocalRoute(kernel, replica, comparison.pages)
+        self._storing = Job(kernel.step.pace, STORED_ROW_S, REPAIR_SHARE)
+        self._route = LocalRoute(kernel, replica, comparison.pages, self._storing)
         rate, page_rows = config.max_mib_per_s, int(config.max_mib_per_s * ROWS_PER_MIB_PER_S)
         self._copying = Copying(kernel, store, comparison.keys, self._route, rows.COPIED_UNTIL, rate, page_rows)
         #: Until when pages of another data center are expected (`geo_replication.filling`).
@@ -75,8 +79,6 @@ class AntiEntropy(Scheduled):
         self._routine_at = 0.0
         self._to_exchange: list[str] = []
         self._is_exchanging = False
-        self._began_at = 0.0
-        self._may_take_longer = False
         self._began_before_its_comparison = False
         self._of_epoch = 0
         self._own: list[int] = []
@@ -149,24 +151,23 @@ class AntiEntropy(Scheduled):
 
     def next_timer(self) -> float:
         """Return when the next work is due."""
-        if self._comparison.queue.has_waiters:
-            return self._step.now.monotonic_s
+        if self.queue.has_waiters:
+            return self.queue.job.due_at_s
         if self._is_exchanging or self._copying.is_waiting:
             return self.builder.due_at
-        return min(self.builder.due_at, max(self._exchange_at, self._copying.due_at))
+        return min(self.builder.due_at, max(self._exchange_at, self._copying.due_at, self._storing.due_at_s))
 
     def run_due(self) -> None:
         """Build trees and begin an exchange, if it is time; called at the end of every step."""
         now_s = self._step.now.monotonic_s
         self._follow_ring()
-        if now_s >= self.builder.due_at:
-            self.builder.build()
+        self.builder.run_due()
         is_due = now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging
         if is_due and not self._cluster.alive.isdisjoint(self._cluster.distrusted):
             self._exchange_at = now_s + self._idle_s
-        elif is_due and not self._copy(now_s):
+        elif is_due and self._has_turn() and not self._copy(now_s):
             self._begin_exchange(now_s)
-        self._comparison.queue.end_step()
+        self.queue.end_step()
 
     def asked(self, node: str, request: Message) -> None:
         """Answer a request of another node's exchange.
@@ -214,6 +215,7 @@ class AntiEntropy(Scheduled):
                 continue
             merged += 1
             size_bytes += len(item.entry)
+        self._storing.charge(MERGED * merged, size_bytes)
         lacks_only_space = not has_space and merged + refused == len(items)
         then(Taken(merged, size_bytes, is_whole=merged == len(items), lacks_only_space=lacks_only_space))
 
@@ -251,7 +253,8 @@ class AntiEntropy(Scheduled):
         shared: dict[str, list[int]] = {}
         topology = self._cluster.ring.topology
         lost = [node.name for node in topology.nodes if node.is_lost]
-        self._may_take_longer = bool(topology.phase) and not any(node.is_absent for node in topology.nodes)
+        is_at_risk = any(node.is_absent or node.is_learner for node in topology.nodes)
+        self._storing.hurry = self.queue.job.hurry = 1 / REPAIR_SHARE if is_at_risk else 1.0
         for shard in own:
             for name in self._cluster.replicas(shard):
                 if name != self._cluster.node and name not in lost:
@@ -265,6 +268,10 @@ class AntiEntropy(Scheduled):
             if (both := left.intersection(shared.get(peer, [])))
         }
 
+    def _has_turn(self) -> bool:
+        """Return whether to go on; a page that is in flight may be joined by others, but calls for no step."""
+        return self._step.pace.has_time if self._copying.is_waiting else self._storing.takes_turn()
+
     def _copy(self, now_s: float) -> bool:
         """Request the next pages of the shards that are copied; return whether exchanges wait for that."""
         if len(self._copying):
@@ -275,7 +282,7 @@ class AntiEntropy(Scheduled):
                 return True
             elif self._replica.entries.has_disk_space:
                 self._route.peers = self._full_comparisons
-                self._copying.request_pages(self._may_take_longer)
+                self._copying.request_pages(self._storing.rows(PAGE_ROWS))
         return self._copying.is_waiting
 
     def _begin_exchange(self, now_s: float) -> None:
@@ -296,7 +303,6 @@ class AntiEntropy(Scheduled):
             built = (built + built)[first : first + SHARDS_PER_EXCHANGE]
         self._step.stats.count("merkle_exchanges")
         self._is_exchanging = True
-        self._began_at = now_s
         self._began_before_its_comparison = False
         ExchangeCall(self._kernel, self._comparison, self, peer, self._exchanged).start(built)
 
@@ -314,8 +320,6 @@ class AntiEntropy(Scheduled):
                 del self._full_comparisons[findings.peer]
         now_s = self._step.now.monotonic_s
         pause_s = max(PAUSE_S, findings.moved_bytes / (self._config.max_mib_per_s * 1024 * 1024))
-        if self._may_take_longer and findings.peer in self._cluster.busy:
-            pause_s = max(pause_s, now_s - self._began_at)
         is_getting_on = findings.is_cut_short or (self._can_continue_session and bool(findings.compared))
         has_room = self._replica.entries.has_disk_space
         self._exchange_at = now_s + (pause_s if is_getting_on and has_room else self._idle_s)

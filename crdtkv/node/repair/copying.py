@@ -22,6 +22,7 @@ from crdtkv.errors import InsufficientStorage, ProtocolError
 from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.repair.exchange import ListeningCall
 from crdtkv.node.replica.entry_pages import Arrival, EntryPages
 from crdtkv.node.replica.replica import Replica
@@ -34,6 +35,8 @@ from crdtkv.wire.node_messages import PartitionRows
 FIRST_PAGE_ROWS: Final = 32
 #: The most pages in flight, each of another shard: sources read the next ones while this node stores one.
 PAGES_IN_FLIGHT: Final = 3
+#: Merging an entry costs as much as storing this many new ones.
+MERGED: Final = 3
 
 
 class Route(Protocol):
@@ -59,7 +62,8 @@ class Route(Protocol):
 class LocalRoute(Route):
     """Pages of the `peers` in this data center."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, pages: EntryPages) -> None:
+    def __init__(self, kernel: Kernel, replica: Replica, pages: EntryPages, job: Job) -> None:
+        self._job = job
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
@@ -98,6 +102,7 @@ class LocalRoute(Route):
         for key, encoded in rest:
             new += not self._replica.entries.held(key.storage_key).size
             self._replica.receive(key, encoded)
+        self._job.charge(len(page) + (MERGED - 1) * len(rest), sum([len(encoded) for _, encoded in page]))
         return new
 
 
@@ -161,7 +166,6 @@ class Copying:
         self._after: dict[int, bytes] = dict(cbor.decode(stored)) if stored is not None else {}
         self._in_flight: set[int] = set()
         self._refusals = 0
-        self._yields = False
         #: Whether most keys of the last page were new here.
         self._was_new = False
         self.due_at = 0.0
@@ -196,12 +200,8 @@ class Copying:
         for shard in [shard for shard in self._after if shard not in wanted]:
             self._note_position(shard, None)
 
-    def request_pages(self, may_take_longer: bool) -> None:
-        """Request the next pages.
-
-        If it `may_take_longer`, copying yields to the clients of a busy source: it works half of the time.
-        """
-        self._yields = may_take_longer
+    def request_pages(self, most: int = PAGE_ROWS) -> None:
+        """Request the next pages, of `most` rows at most."""
         for shard, failed in self._left.items():
             if len(self._in_flight) >= PAGES_IN_FLIGHT:
                 return
@@ -213,7 +213,7 @@ class Copying:
             call = CopyCall(self._kernel, shard, source, self._ended)
             call.listen()
             limit = self._page_rows if after or self._was_new else min(self._page_rows, FIRST_PAGE_ROWS)
-            self._route.ask(source, ReadShard(call.number, shard, after, limit))
+            self._route.ask(source, ReadShard(call.number, shard, after, min(limit, most)))
 
     def _source_of(self, shard: int, failed: list[str]) -> str | None:
         """Return a replica that should have all of a shard; another one after each refusal."""
@@ -247,8 +247,6 @@ class Copying:
             size_bytes = 0  # the page is requested again when there is room
         failed.pop()
         self.due_at = max(self.due_at, call.began_s) + size_bytes / self._bytes_per_s
-        if self._yields and call.source in self._cluster.busy:
-            self.due_at = max(self.due_at, 2 * now_s - call.began_s)
 
     def _take(self, shard: int, page: PartitionRows) -> int:
         """Store the entries of a page, and go on after it if most of them were new; return its size in bytes."""

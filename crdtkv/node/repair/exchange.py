@@ -346,12 +346,14 @@ class ExchangeCall(ListeningCall):
             if until is not None:
                 self._queue(shard, Span(until, end))
             if self._comparison.takes_long(self._entries_at_pause - self._entries_left):
-                self._pause()
+                self._pause(PAGE_PAUSE_S)
+            elif self._spans and not self._step.pace.has_time:
+                self._pause(0.0)
 
-    def _pause(self) -> None:
+    def _pause(self, least_s: float) -> None:
         self._is_pausing, self._entries_at_pause = True, self._entries_left
         self._waiting += 1
-        self.set_timer(self._step.now.monotonic_s + PAGE_PAUSE_S, "page")
+        self.set_timer(max(self._step.now.monotonic_s + least_s, self._step.pace.free_at_s), "page")
 
     def _mend(self, reply: LeafReply) -> None:
         shard, items = reply.shard, [Item.from_wire(item) for item in reply.entries]

@@ -14,22 +14,26 @@ from crdtkv.hashing import DIGEST_BYTES, digest_of, entry_digest
 from crdtkv.merkle.forest import LEAVES, leaf_of, leaf_range
 from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.repair.tree_comparison import ComparedTrees, of_shards
 from crdtkv.node.replica.commits import Commits
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import TOKEN_BYTES, partition_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import page_rows
-from crdtkv.storage.store import Store, is_whole
+from crdtkv.storage.store import Store, is_whole, size_of
 from crdtkv.wire.bulk_messages import PAGE_BYTES, PAGE_ROWS, CheckHeld, ReadShard
 from crdtkv.wire.node_messages import DigestReply, PartitionRows, Refusal
+from crdtkv.wire.table import weight_of
 
 
-def page_of(store: Store, shards: Shards, request: ReadShard, entry_bytes_max: int) -> PartitionRows:
-    """Return the next page of a shard, of at most `PAGE_BYTES` and keys, or of one entry up to `entry_bytes_max`."""
+def page_of(
+    store: Store, shards: Shards, request: ReadShard, entry_bytes_max: int, size: int = PAGE_BYTES
+) -> PartitionRows:
+    """Return the next page of a shard, of about `size` bytes, or of one entry up to `entry_bytes_max`."""
     limit = min(max(request.limit, 1), _rows_a_step(store), PAGE_ROWS)
-    found = store.scan(*_range(shards, request.shard, request.after, None), limit, PAGE_BYTES)
-    is_last = is_whole(found, limit, PAGE_BYTES)
+    found = store.scan(*_range(shards, request.shard, request.after, None), limit, size)
+    is_last = is_whole(found, limit, size)
     if len(found) > 1 and len(found[-1][1]) > PAGE_BYTES:
         found, is_last = found[:-1], False
     end = None if is_last else rows.storage_key_in(found[-1][0])
@@ -43,7 +47,8 @@ def page_of(store: Store, shards: Shards, request: ReadShard, entry_bytes_max: i
 class ShardPages:
     """The pages of one node. Answers wait until what they show is durable."""
 
-    def __init__(self, kernel: Kernel, store: Store, commits: Commits, trees: ComparedTrees) -> None:
+    def __init__(self, kernel: Kernel, store: Store, commits: Commits, trees: ComparedTrees, job: Job) -> None:
+        self._job = job
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._store = store
@@ -53,7 +58,9 @@ class ShardPages:
     def read(self, node: str, request: ReadShard) -> None:
         """Answer with the next page of a shard."""
         if not self._refuses(node, request.id, request.shard):
-            page = page_of(self._store, self._cluster.shards, request, 1 << 62)
+            request = request._replace(limit=self._job.rows(request.limit))
+            page = page_of(self._store, self._cluster.shards, request, 1 << 62, self._job.size(PAGE_BYTES))
+            self._job.charge(len(page.rows) + 1, weight_of(page))
             self._step.answer(node, page, not self._commits.has_undurable)
 
     def check(self, node: str, request: CheckHeld) -> None:
@@ -71,6 +78,7 @@ class ShardPages:
             # This node may hold more than the other one. What is beyond these limits counts as lacking, and is sent.
             start, stop = _range(self._cluster.shards, request.shard, request.after, request.end)
             found = self._store.scan(start, stop, min(4 * PAGE_ROWS, _rows_a_step(self._store)), 4 * PAGE_BYTES)
+            self._job.charge(len(found), size_of(found))
             held = {digest_of(rows.storage_key_in(row), entry) for row, entry in found}
             places = range(0, len(request.digests), DIGEST_BYTES)
             lacking = [at // DIGEST_BYTES for at in places if request.digests[at : at + DIGEST_BYTES] not in held]
@@ -98,6 +106,7 @@ class ShardPages:
         limit = min(PAGE_ROWS, _rows_a_step(self._store))
         for low, high in ((start, inside[0]), (inside[1], stop)):
             found = self._store.scan(low, high, limit) if low < high else []
+            self._job.charge(len(found), size_of(found))
             if not is_whole(found, limit):
                 return None
             for storage_key, entry in of_shards(found, shards, self._trees.covered(shard)):

@@ -12,20 +12,19 @@ from crdtkv.config.model import RepairConfig
 from crdtkv.merkle.forest import LEAVES, MerkleForest
 from crdtkv.merkle.segments import DEPTH_MAX, POSITIONS, position_of
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.storage import rows
 from crdtkv.storage.patching import WAITED_FOR, waited_for_rows
 from crdtkv.storage.short_pages import scan_page
-from crdtkv.storage.store import Store
+from crdtkv.storage.store import SCAN_BYTES, Store, size_of
 
-#: One step scans at most this many rows, and this many partitions; then a pause follows.
+#: One step scans at most this many rows, and this many partitions.
 BUILD_ROWS = 500
 BUILD_PARTITIONS = 64
-BUILD_PAUSE_S = 0.01
-#: Steps are long on a busy node. The scrub then pauses for this multiple of the last one, up to a limit.
-SCRUB_YIELD = 20
-SCRUB_YIELD_MAX_S = 0.5
+#: The cost of a row; the scrub also looks for its index rows.
+BUILD_ROW_S, SCRUB_ROW_S = 20e-6, 30e-6
 #: The rate limit counts a row as at least this large, because small rows cost CPU time rather than disk bandwidth.
 ROW_BYTES_MIN = 1024
 #: For the size of segments, a larger entry counts once for each of this many bytes.
@@ -35,7 +34,7 @@ SAMPLE_ROWS_MIN = 64
 
 
 class TreeBuilder:
-    """Builds the trees of one node; `due_at` is when it continues, monotonic seconds."""
+    """Builds the trees of one node."""
 
     def __init__(
         self, kernel: Kernel, store: Store, forest: MerkleForest, config: RepairConfig, entries: StoredEntries
@@ -62,8 +61,15 @@ class TreeBuilder:
         #: The entries read so far of each partition being scanned, and those of the last whole one, weighted by size.
         self._read: dict[int, float] = {}
         self._last_entries: float | None = None
-        self.due_at = kernel.step.now.monotonic_s + config.rebuild_s
+        self._building = Job(kernel.step.pace, BUILD_ROW_S, REPAIR_SHARE)
+        self._scrubbing = Job(kernel.step.pace, SCRUB_ROW_S)
+        self._scrubbing.rest(config.rebuild_s)
         self.follow(kernel.cluster.own_shards())
+
+    @property
+    def due_at(self) -> float:
+        """When it continues, monotonic."""
+        return (self._building if self._to_build else self._scrubbing).due_at_s
 
     @property
     def unbuilt(self) -> int:
@@ -90,8 +96,6 @@ class TreeBuilder:
         self._segments_max = self._step.budget.segments // max(len(own), 1)
         self._to_build = [at for at, shards in wanted.items() if not all(map(self._forest.is_built, shards))]
         self._cursors = {}
-        if self._to_build:
-            self.due_at = self._step.now.monotonic_s
 
     def discard(self, shards: list[int]) -> None:
         """Drop the trees of shards whose keys have changed; the next `follow` has those built that are needed."""
@@ -99,46 +103,54 @@ class TreeBuilder:
             self._forest.forget(shard)
         self._own, self._cursors = {}, {}
 
+    def run_due(self) -> None:
+        """Scan the next rows, if it is their turn."""
+        if (self._building if self._to_build else self._scrubbing).takes_turn():
+            self.build()
+
     def build(self) -> None:
         """Scan the next rows."""
-        pause_s = self._build_missing() if self._to_build or not self._own else self._scrub()
-        self.due_at = self._step.now.monotonic_s + pause_s
+        if self._to_build or not self._own:
+            self._build_missing()
+            self._scrubbing.rest(self._config.rebuild_s)
+        else:
+            self._scrubbing.rest(self._scrub())
 
-    def _build_missing(self) -> float:
-        left = step_rows = waited_for_rows(self._store, BUILD_ROWS)
+    def _build_missing(self) -> None:
+        left = step_rows = waited_for_rows(self._store, self._building.rows(BUILD_ROWS))
         for _ in range(BUILD_PARTITIONS):
             if not self._to_build or left < step_rows // 2:  # a short page would give a poor estimate
                 break
-            left -= len(self._build_some(self._to_build[0], left, WAITED_FOR))
+            left -= len(self._build_some(self._to_build[0], left, WAITED_FOR, self._building))
             if self._to_build[0] not in self._cursors:
                 self._to_build.pop(0)
-        return BUILD_PAUSE_S if self._to_build else self._config.rebuild_s
 
     def _scrub(self) -> float:
+        """Scan the next rows; return the rest that the settings call for."""
         partition = min([at for at in self._own if at > self._scrubbed] or self._own)
         if partition <= self._scrubbed:
             self._scrubbed, self._pass_began_s = -1, self._step.now.monotonic_s
-        page = self._build_some(partition, BUILD_ROWS, 1)
+        page = self._build_some(partition, self._scrubbing.rows(BUILD_ROWS), 1, self._scrubbing)
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])
         pause_s = size / (self._config.scrub_mib_per_s * 1024 * 1024)
-        pause_s = max(pause_s, min(SCRUB_YIELD * self._step.now.last_step_s, SCRUB_YIELD_MAX_S))
         if partition in self._cursors:
             self._is_long = True
-            return max(pause_s, BUILD_PAUSE_S)
+            return pause_s
         self._scrubbed = partition
         if self._is_long:  # small partitions are soon verified again, and an idle node should not write
             self._is_long = False
             self._store.put(rows.SCRUBBED, partition.to_bytes(8, "big"))
-        return max(pause_s, BUILD_PAUSE_S if self._is_growing else self._config.rebuild_s)
+        return pause_s if self._is_growing else max(pause_s, self._config.rebuild_s)
 
-    def _build_some(self, partition: int, limit: int, patience: int) -> list[tuple[bytes, bytes]]:
+    def _build_some(self, partition: int, limit: int, patience: int, job: Job) -> list[tuple[bytes, bytes]]:
         """Scan the next piece of a partition; return the rows that were read."""
         start, stop = rows.partition_range(partition, self._shards.partitions)
         cursor = self._cursors.pop(partition, None)
         start = start if cursor is None else rows.data_row(cursor) + b"\0"
-        found, is_end = scan_page(self._store, start, stop, limit, patience)
+        found, is_end = scan_page(self._store, start, stop, limit, patience, job.size(SCAN_BYTES))
+        job.charge(len(found) + 1, size_of(found))
         page = [(rows.storage_key_in(row), entry) for row, entry in found]
         end = None if is_end else page[-1][0]
         if cursor is None:

@@ -20,6 +20,7 @@ from crdtkv.merkle.segments import LEAF_WIDTH, POSITIONS, SEGMENT_BYTES, positio
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
 from crdtkv.node.repair.leaf_queue import LeafQueue
 from crdtkv.node.repair.spans import Bookmarks, spans_of
 from crdtkv.node.replica.entry_pages import EntryPages
@@ -30,7 +31,7 @@ from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore, page_rows
 from crdtkv.storage.short_pages import scan_page
-from crdtkv.storage.store import SCAN_BYTES, Row, is_whole, scan_all
+from crdtkv.storage.store import SCAN_BYTES, Row, is_whole, scan_all, size_of
 from crdtkv.wire.compat.repair import ANY_LEAF, Left, Span
 from crdtkv.wire.node_messages import LeafReply, LeafRequest, RootsReply, RootsRequest, SegmentsRequest
 
@@ -156,6 +157,8 @@ ROWS_A_REQUEST = 1_000
 REPLY_BYTES = 256 * 1024
 #: The length of a page on a slow disk, in pages of the scrub. A quorum read waits for one at each of its hops.
 PATIENCE = 3
+#: The cost of reading and hashing a row.
+ROW_S = 10e-6
 
 #: `[storage key, digest]`, of large entries also the context.
 Digests = list[list[object]]
@@ -234,7 +237,7 @@ class TreeComparison:
         self.trees = ComparedTrees(kernel.cluster, forest, is_local)
         self.pages = EntryPages(kernel, replica, store, forest)
         self.bookmarks = Bookmarks()
-        self.queue = LeafQueue(kernel.cluster, self.takes_long)
+        self.queue = LeafQueue(kernel.cluster, self.takes_long, Job(kernel.step.pace, ROW_S, REPAIR_SHARE))
         self._lines = LineRate(lines_max=1, interval_s=60.0)
 
     def for_other_datacenters(self) -> "TreeComparison":
@@ -320,7 +323,7 @@ class TreeComparison:
         # Up to `end` this node may hold a few rows or bytes more than the other one, which has chosen it.
         pages, can_continue = 1 if request.end is None else 2, request.first == ANY_LEAF
         leaves, may_stop = self._leaves_in(request), can_continue or request.end is None
-        mine, until, _ = self._rows(request.shard, leaves, request.after, request.end, pages, may_stop)
+        mine, until, _ = self._rows(request.shard, leaves, request.after, request.end, pages, may_stop, self.queue.job)
         held: dict[bytes, bytes] = {}
         entries: list[object] = []
         size = 0
@@ -355,13 +358,14 @@ class TreeComparison:
         return LeafReply(request.id, request.shard, entries, wanted + rest, is_whole_reply and is_all)
 
     def digests(
-        self, shard: int, leaves: range, after: bytes, end: bytes | None = None
+        self, shard: int, leaves: range, after: bytes, end: bytes | None = None, job: Job | None = None
     ) -> tuple[Digests, bytes | None, int]:
         """Return a page of this node's digests in leaves, after a storage key and up to `end`.
 
         The second item is where the page ends (None: it is the last one), the third the number of bytes read.
+        The page is a slice of `job`, or else of repair.
         """
-        found, until, size = self._rows(shard, leaves, after, end, 1, may_stop=True)
+        found, until, size = self._rows(shard, leaves, after, end, 1, True, job or self.queue.job)
         digests: Digests = [
             [storage_key, digest_of(storage_key, entry), *self._seen(storage_key, entry)]
             for storage_key, entry in found
@@ -440,11 +444,11 @@ class TreeComparison:
         return [storage_key, entry.context.to_wire()]
 
     def _rows(
-        self, shard: int, leaves: range, after: bytes, end: bytes | None, pages: int, may_stop: bool
+        self, shard: int, leaves: range, after: bytes, end: bytes | None, pages: int, may_stop: bool, job: Job
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None, int]:
         """Return the rows of a shard, where the scan stopped (None: at the end), and the number of bytes read.
 
-        If it `may_stop`, a slow disk shortens the page.
+        If it `may_stop`, a slow disk or clients shorten the page.
         """
         shards = self._cluster.shards
         partition = shards.partition_of(shard)
@@ -457,17 +461,19 @@ class TreeComparison:
             stop = min(stop, rows.data_row(end) + b"\0")
         limit, limit_bytes = pages * ROWS_A_REQUEST, pages * SCAN_BYTES
         if may_stop:
+            limit, limit_bytes = pages * job.rows(ROWS_A_REQUEST), pages * job.size(SCAN_BYTES)
             found, is_all = scan_page(self._store, start, stop, limit, pages * PATIENCE, limit_bytes)
         else:
             found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
             is_all = is_whole(found, limit, limit_bytes)
         self.queue.scanned += len(found) + 1  # the seek costs a row
+        job.charge(len(found) + 1, size_of(found))
         until = None if is_all else rows.storage_key_in(found[-1][0])
         if until is not None and not self.trees.covers(shard, until):
             # The other node may not be allowed to see this key: stop after its token instead.
             until = until[:TOKEN_BYTES] + b"\xff"
             found += scan_all(self._store, found[-1][0] + b"\0", rows.data_row(until))
-        return of_shards(found, shards, self.trees.covered(shard)), until, sum([len(entry) for _, entry in found])
+        return of_shards(found, shards, self.trees.covered(shard)), until, size_of(found)
 
 
 def _parsed_digests(digests: list[object]) -> dict[bytes, _Known]:

@@ -19,15 +19,16 @@ from typing import Any, Final
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.pace import Job
 from crdtkv.ring.partition_set import mask_of
 from crdtkv.ring.token import TOP_BITS, identity_in, partition_at, partition_in, top_of
 from crdtkv.storage import rows
 from crdtkv.storage.patching import page_rows
-from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
+from crdtkv.storage.store import SCAN_BYTES, Store, is_whole, size_of
 from crdtkv.wire.key_range import KeyRange, prefix_end
 
 BACKFILL_ROWS: Final = 500
-BACKFILL_PAUSE_S: Final = 0.01
+BACKFILL_ROW_S: Final = 20e-6
 #: The value of `rows.INDEXED_UNTIL` once the backfill has passed every data row.
 _COMPLETE: Final = rows.DATA_RANGE[1]
 
@@ -42,7 +43,7 @@ class KeyIndex(Scheduled):
         self._partitions = kernel.cluster.ring.partitions
         #: The first data row that the backfill has not read; empty while there is no index.
         self._until = store.get(rows.INDEXED_UNTIL) or b""
-        self._due_at = kernel.step.now.monotonic_s
+        self._job = Job(kernel.step.pace, BACKFILL_ROW_S)
         #: Whether the backfill waits for disk space.
         self.is_paused = False
         #: Returns whether rows are cold, and then calls back when they are read (`DiskGate`).
@@ -103,17 +104,16 @@ class KeyIndex(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when the backfill continues."""
-        return self._due_at if self._is_building else None
+        return self._job.due_at_s if self._is_building else None
 
     def run_due(self) -> None:
         """Index the next existing entries, unless the disk is almost full."""
-        now_s = self._step.now.monotonic_s
-        if not self._is_building or now_s < self._due_at:
+        if not self._is_building or not self._job.takes_turn():
             return
-        self._due_at = now_s + BACKFILL_PAUSE_S
-        limit = page_rows(self._store, BACKFILL_ROWS)
-        found = self._store.scan(self._until or rows.DATA_RANGE[0], _COMPLETE, limit)
-        self._until = _COMPLETE if is_whole(found, limit) else found[-1][0] + b"\0"
+        limit, limit_bytes = page_rows(self._store, self._job.rows(BACKFILL_ROWS)), self._job.size(SCAN_BYTES)
+        found = self._store.scan(self._until or rows.DATA_RANGE[0], _COMPLETE, limit, limit_bytes)
+        self._until = _COMPLETE if is_whole(found, limit, limit_bytes) else found[-1][0] + b"\0"
+        self._job.charge(len(found), size_of(found))
         for row, _ in found:
             self.add(rows.storage_key_in(row))
         self._store.put(rows.INDEXED_UNTIL, self._until)

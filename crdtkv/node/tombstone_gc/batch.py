@@ -84,9 +84,6 @@ class Batch:
         #: Whether any tombstone has left the due part of the lane, and whether keys were left for the next batch.
         self.has_progressed = False
         self.is_cut_short = False
-        #: How long the batch took, if it has dropped a tombstone.
-        self.dropped_after_s: float | None = None
-        self._began_s = self._step.now.monotonic_s
         self._others = [
             name
             for name, voter in clearance.voters.items()
@@ -143,7 +140,7 @@ class Batch:
     def _drop_here(self) -> None:
         self._vote_here(drops=True)
         if self._left:
-            self.has_progressed, self.dropped_after_s = True, self._step.now.monotonic_s - self._began_s
+            self.has_progressed = True
         self._ended(self)
 
     def _clear(self, storage_key: bytes) -> AppliedEntry | None:

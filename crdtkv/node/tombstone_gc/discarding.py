@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from crdtkv.hashing import digest_of
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
 from crdtkv.node.replica.key_index import is_indexed
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
@@ -21,6 +22,7 @@ from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import SCAN_BYTES
 
 PAGE_ROWS: Final = 1024
+ROW_S: Final = 40e-6
 
 
 class Outdated(NamedTuple):
@@ -45,6 +47,7 @@ class Discarding:
     ) -> None:
         self._partitions = kernel.cluster.ring.partitions
         self._step = kernel.step
+        self.job = Job(kernel.step.pace, ROW_S, REPAIR_SHARE)
         self._replica = replica
         self._store = replica.entries.store
         self._hints = hints
@@ -61,25 +64,31 @@ class Discarding:
             self._begin(outdated)
         if self._replica.entries.is_stalled:
             return False
-        size, found = 0, self._store.scan_keys(self._row, self._stop, page_rows(self._store, PAGE_ROWS))
+        size, found = 0, self._store.scan_keys(self._row, self._stop, self._page_rows)
         for row in found:
             key = rows.storage_key_in(row) if rows.is_data(row) else storage_key_of(row[len(rows.KEY_INDEX) :])
             if self._is_old(key, outdated, outdated.entries) and (encoded := self._replica.entries.encoded(key)):
-                if size >= 4 * SCAN_BYTES or not self._replica.release(key, digest_of(key, encoded)):
+                if size >= self.job.size(4 * SCAN_BYTES) or not self._replica.release(key, digest_of(key, encoded)):
                     break
                 self._outbox.abandon(key)
                 self._step.stats.count("old_entries_discarded")
                 size += len(encoded)
             self._row = row + b"\0"
+        self.job.charge(len(found), size)
         return not found or not outdated.entries
 
     def forget_written(self) -> bool:
         """Delete the next page of the notes of written keys; return whether none was left."""
-        found = self._store.scan_keys(self._note, rows.WRITTEN_RANGE[1], page_rows(self._store, PAGE_ROWS))
+        found = self._store.scan_keys(self._note, rows.WRITTEN_RANGE[1], self._page_rows)
         for row in found:
             self._store.delete(row)
             self._note = row + b"\0"
+        self.job.charge(len(found))
         return not found
+
+    @property
+    def _page_rows(self) -> int:
+        return page_rows(self._store, self.job.rows(PAGE_ROWS))
 
     def _begin(self, outdated: Outdated) -> None:
         self._outdated, index = outdated, rows.KEY_INDEX + outdated.bucket

@@ -37,7 +37,6 @@ from crdtkv.wire.flat_rows import rows_of
 #: The pause before silent nodes are asked again doubles from the first to the last of these.
 PAUSE_MIN_S: Final = 0.25
 PAUSE_MAX_S: Final = 4.0
-PAGE_PAUSE_S: Final = 0.01
 
 
 class OldCopy(Scheduled):
@@ -189,7 +188,7 @@ class OldCopy(Scheduled):
     def next_timer(self) -> float | None:
         """Return when to delete the next page, or else when to ask again."""
         if self._page_at is not None:
-            return self._page_at
+            return max(self._page_at, self._discarding.job.due_at_s)
         return self._ask_at if self._cluster.features.barriers else None
 
     def run_due(self) -> None:
@@ -202,8 +201,8 @@ class OldCopy(Scheduled):
         if self._ask_at is not None and self._cluster.features.barriers:
             self._ask(now_s >= self._ask_at)
         self._check()
-        if self._page_at is not None and now_s >= self._page_at:
-            self._page_at = now_s + PAGE_PAUSE_S if self._delete_page() else None
+        if self._page_at is not None and now_s >= self._page_at and self._discarding.job.takes_turn():
+            self._page_at = now_s if self._delete_page() else None
         if now_s >= self._note_at:
             self.note_alive()
         elif not self._copies.is_refreshed and not self.is_suspect:

@@ -10,13 +10,15 @@ from typing import Final
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.events import AMPLE
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.storage import rows
 from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import Store
 
 PAGE_ROWS: Final = 250
-PAUSE_S: Final = 0.01
+ROW_S: Final = 30e-6
+RETRY_S: Final = 0.1
 #: Below the free-space floor, the new rows must not use up the reserve before collection begins to remove them.
 FULL_DISK_PAUSE_S: Final = 1.0
 
@@ -31,7 +33,7 @@ class Requeueing(Scheduled):
         self._entries = entries
         self._tombstones = entries.tombstones
         self._slack_ms = int(1000 * slack_s)
-        self._next_at = 0.0
+        self._job = Job(kernel.step.pace, ROW_S)
         #: No note has a later time.
         self._bound_ms = 0
         #: The storage key after which the walk continues; None if there is no walk.
@@ -43,7 +45,7 @@ class Requeueing(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when the walk continues."""
-        return None if self._after is None else self._next_at
+        return None if self._after is None else self._job.due_at_s
 
     def run_due(self) -> None:
         """Begin or continue a walk; called after everything that may write a note."""
@@ -53,7 +55,7 @@ class Requeueing(Scheduled):
                 self._begin()
         elif now.wall_ms < self._bound_ms - 2 * self._slack_ms and not self._step.time.is_pending:
             self._begin()
-        if self._after is not None and now.monotonic_s >= self._next_at:
+        if self._after is not None and self._job.takes_turn():
             self._walk(self._after)
         if tombstones.latest_ms > self._bound_ms:
             self._bound_ms = tombstones.latest_ms + self._slack_ms
@@ -67,11 +69,14 @@ class Requeueing(Scheduled):
 
     def _walk(self, after: bytes) -> None:
         entries, now = self._entries, self._step.now
-        self._next_at = now.monotonic_s + (PAUSE_S if entries.has_disk_space else FULL_DISK_PAUSE_S)
         has_room = entries.has_disk_space or entries.reserve.left == AMPLE
         if not has_room or entries.is_stalled or self._step.time.is_pending:
+            self._job.rest(RETRY_S)
             return
-        page, is_last = self._tombstones.behind(after, page_rows(self._store, PAGE_ROWS))
+        page, is_last = self._tombstones.behind(after, page_rows(self._store, self._job.rows(PAGE_ROWS)))
+        self._job.charge(len(page))
+        if not entries.has_disk_space:
+            self._job.rest(FULL_DISK_PAUSE_S * len(page) / PAGE_ROWS)
         for storage_key, noted in page:
             dated = noted._replace(noted_ms=min(noted.noted_ms, now.wall_ms), shown_ms=min(noted.shown_ms, now.wall_ms))
             if dated != noted or not noted.is_queued:

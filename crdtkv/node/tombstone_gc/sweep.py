@@ -5,31 +5,25 @@ The *collector* of a shard is its first home replica in one of its data centers,
 batch, until they are empty. A lane whose batch achieves nothing rests until the next clearance, and continues behind
 that batch. So tombstones that lack consent cost little, and do not hold up the others.
 
-Nothing limits the rate but the batches in flight. Beside clients, a backlog is spread over the settle time (`pace`),
-and over up to `SLOWDOWN_MAX` times as long while batches queue at some node.
+Nothing limits the rate but the batches in flight. Beside clients, a backlog is spread over the settle time
+(`kernel.pace`).
 """
 
 from collections import deque
 from typing import Final
 
 from crdtkv.node.geo_rpc.bus_link import AllNodes
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.replica.tombstone_queue import Lane
 from crdtkv.node.tombstone_gc.batch import Batch, Clearance, CollectorParts
-from crdtkv.node.tombstone_gc.pace import pause_after
 
 BATCHES_IN_FLIGHT: Final = 8
-#: The least size of a batch beside clients, and the number of recent batches whose durations decide on a larger one.
-SMALL_BATCH: Final = 16
-TIMED_BATCHES: Final = 32
-#: Beside clients, the pause after a batch grows to this multiple of the queueing delay.
-PAUSE_PER_DELAY: Final = 4
-#: The bound on that growth. A barrier and this many settle times must fit into `COLLECTED_WITHIN_S`.
-SLOWDOWN_MAX: Final = 4
+#: What collecting a key costs each node. Counting one costs `1 / COUNTED` of that.
+KEY_S: Final = 60e-6
+COUNTED: Final = 32
 #: One step surveys at most so many lanes, and counts so many rows in each.
 SURVEY_LANES: Final = 16
 SURVEY_ROWS: Final = 128
-#: The pause between two steps with work.
-PAUSE_S: Final = 0.005
 
 
 class Sweep:
@@ -51,10 +45,9 @@ class Sweep:
         self._turns: dict[Lane, None] = {}
         self._refused: dict[Lane, dict[str, int]] = {}
         self._in_flight = 0
-        self._durations_s: deque[float] = deque(maxlen=TIMED_BATCHES)
         #: The largest backlog since the lanes last ran out, so that the pace does not drop toward its end.
         self._backlog = 0
-        self._survey_at = self._batch_at = 0.0
+        self._surveying, self._collecting = Job(self._step.pace, KEY_S), Job(self._step.pace, KEY_S)
 
     @property
     def is_surveying(self) -> bool:
@@ -101,6 +94,8 @@ class Sweep:
         self._clearance = clearance
         horizons = {} if clearance is None else clearance.horizons
         self._backlog = max(self.due, self._backlog if self._turns else 0)
+        if not self._turns:
+            self._collecting.end_backlog()
         lanes = [*self._turns, *self._lanes.values()]
         self._turns = dict.fromkeys([one for one in lanes if one.due and one.oldest_ms < horizons.get(one.bucket, 0)])
 
@@ -110,45 +105,29 @@ class Sweep:
 
     def next_timer(self) -> float | None:
         """Return when the survey continues, or the next batch begins."""
-        batch_at = self._batch_at if self._turns and self._in_flight < BATCHES_IN_FLIGHT else None
         if self._unsurveyed or self._uncounted:
-            return self._survey_at if batch_at is None else min(batch_at, self._survey_at)
-        return batch_at
+            return self._surveying.due_at_s
+        return self._collecting.due_at_s if self._can_begin else None
 
     def run_due(self) -> None:
-        """Do one step's share of the survey, and begin batches."""
-        now_s = self._step.now.monotonic_s
-        if (self._unsurveyed or self._uncounted) and now_s >= self._survey_at:
-            self._survey_at = now_s + PAUSE_S
+        """Continue the survey, and begin batches."""
+        if (self._unsurveyed or self._uncounted) and self._surveying.takes_turn():
             self._survey(self._unsurveyed or self._uncounted)
-        if self._turns and self._clearance is not None and now_s >= self._batch_at:
-            yields = self._cluster.has_clients or bool(self._cluster.busy)
-            key_s = pause_after(1, self._backlog, self._parts.horizons.settle_s) if yields else 0.0
-            taken = self._begin_batches(self._clearance, self._batch_size(key_s))
-            self._batch_at = now_s + max(PAUSE_S, self._backed_off(taken * key_s))
+        if self._clearance is not None and self._can_begin and self._collecting.takes_turn():
+            taken = self._begin_batches(self._clearance, self._collecting.rows(self._batch_max))
+            self._collecting.charge(taken)
+            self._collecting.spread(taken, self._backlog, self._parts.horizons.settle_s)
 
-    def _backed_off(self, pause_s: float) -> float:
-        """Lengthen a pause if the last batch took longer than the fastest: requests wait in the same queues.
-
-        The slowdown is bounded, so the rate still grows with the backlog.
-        """
-        delay_s = self._durations_s[-1] - min(self._durations_s) if self._durations_s else 0.0
-        return min(max(pause_s, PAUSE_PER_DELAY * delay_s), SLOWDOWN_MAX * pause_s)
-
-    def _batch_size(self, key_s: float) -> int:
-        """Return the smallest batch that sustains a pace of `key_s` per key: requests wait while a node handles one.
-
-        Distance and slow disks delay every batch, and call for larger ones. A queue at a busy node delays only some,
-        and larger ones would lengthen it. So the shortest recent duration counts.
-        """
-        if not key_s:
-            return self._batch_max
-        spacing_s = max(PAUSE_S, min(self._durations_s, default=0.0) / BATCHES_IN_FLIGHT)
-        return min(self._batch_max, max(SMALL_BATCH, int(2 * spacing_s / key_s)))
+    @property
+    def _can_begin(self) -> bool:
+        return bool(self._turns) and self._in_flight < BATCHES_IN_FLIGHT
 
     def _survey(self, lanes: deque[Lane]) -> None:
-        for _ in range(min(len(lanes), 1 if self._parts.gate.page_rows else SURVEY_LANES)):
+        lane_keys = SURVEY_ROWS // COUNTED
+        most = 1 if self._parts.gate.page_rows else self._surveying.rows(SURVEY_LANES * lane_keys) // lane_keys or 1
+        for _ in range(min(len(lanes), most)):
             lane = lanes.popleft()
+            self._surveying.charge(lane_keys)
             if not lane.survey(self._parts.horizons.due_before_ms(lane.bucket), SURVEY_ROWS):
                 self._uncounted.append(lane)
 
@@ -171,8 +150,6 @@ class Sweep:
 
     def _ended(self, batch: Batch) -> None:
         self._in_flight -= 1
-        if batch.dropped_after_s is not None:
-            self._durations_s.append(batch.dropped_after_s)
         lane = batch.lane
         if self._lanes.get((lane.bucket, lane.partition)) is not lane:
             return

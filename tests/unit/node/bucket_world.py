@@ -26,8 +26,8 @@ REPAIRING = {"interval_s": 1.0, "rebuild_s": 3600, "read_share": 0}
 def hold_up_purge(core):
     """Make a purge wait, as a large bucket would; return a function that lets it go on."""
     [purge] = [part for part in core.parts.scheduled if isinstance(part, Purge)]
-    purge._next_at = math.inf
-    return lambda: setattr(purge, "_next_at", 0.0)
+    purge._job.rest(math.inf)
+    return lambda: setattr(purge._job, "rests_until_s", 0.0)
 
 
 class BucketWorld(World):

@@ -10,13 +10,12 @@ import pytest
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
-from crdtkv.node.admin.backlogs import COLLECTED_WITHIN_S
+from crdtkv.node.kernel.pace import SLICE_S
 from crdtkv.node.membership import load_meter
 from crdtkv.node.replica import tombstones
 from crdtkv.node.tombstone_gc import sweep
 from crdtkv.node.tombstone_gc.batch import Batch
-from crdtkv.node.tombstone_gc.pace import KEYS_PER_S_MIN
-from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT, SMALL_BATCH
+from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT, KEY_S
 from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.storage import rows
 from tests.unit.node.default_world import DefaultWorld
@@ -138,14 +137,14 @@ def test_beside_clients_a_backlog_goes_in_small_batches_within_the_settle_time(m
     while world.left():
         assert world.now_s < began_s + SETTLE_MAX_S
         world.settle(1)
-    assert max(sizes) == SMALL_BATCH
+    assert max(sizes) <= 1.1 * SLICE_S / KEY_S
 
 
 @pytest.mark.interpreted
 @pytest.mark.parametrize(("slow_for_s", "grows"), [(2, False), (math.inf, True)])
 def test_beside_clients_batches_grow_with_a_lasting_delay_but_not_in_a_stall(monkeypatch, slow_for_s, grows):
-    monkeypatch.setattr(sweep, "SMALL_BATCH", 2)
-    world, sizes = due_beside_clients(monkeypatch, 3000)
+    monkeypatch.setattr(sweep, "KEY_S", SLICE_S)
+    world, sizes = due_beside_clients(monkeypatch, 6000)
     while not world.counted("tombstones_collected"):
         world.settle(world.tick_s)
     began_s, world.tick_s = world.now_s, 0.04
@@ -153,30 +152,7 @@ def test_beside_clients_batches_grow_with_a_lasting_delay_but_not_in_a_stall(mon
         world.delay_s = 0.3 if world.now_s < began_s + slow_for_s else 0.0
         world.settle(0.2)
     assert len(sizes) > 20
-    assert (max(sizes) > 2) == grows
-
-
-@pytest.mark.interpreted
-def test_beside_clients_collection_backs_off_while_batches_queue_and_then_recovers(monkeypatch):
-    world, _ = due_beside_clients(monkeypatch, 6000)
-    collection = world.cores["eu-1"].parts.collection
-    world.settle(SETTLE_MAX_S)
-    share = collection.snapshot["due"]
-    until_s = world.now_s + COLLECTED_WITHIN_S
-    while collection.snapshot["due"] == share:
-        assert world.now_s < until_s
-        world.settle(world.tick_s)
-    world.tick_s = 0.02
-
-    def rate_with(delay_s):
-        world.delay_s = delay_s
-        world.settle(2)
-        before = collection.snapshot["due"]
-        world.settle(5)
-        return (before - collection.snapshot["due"]) / 5
-
-    assert rate_with(0.2) == pytest.approx(KEYS_PER_S_MIN / 4, rel=0.3)
-    assert rate_with(0.0) == pytest.approx(KEYS_PER_S_MIN, rel=0.1)
+    assert (max(sizes) > 1) == grows
 
 
 def heap_bytes(world, name):

@@ -187,7 +187,9 @@ def test_an_exchange_reads_a_bounded_number_of_bytes() -> None:
     comparison.digests = lambda *where: counted(digests(*where), reads)
     world.step("eu-1")
     world.sync("eu-1")
-    world.flow()
+    for _ in range(3):  # each step reads one slice
+        world.flow()
+        world.wait(0.01)
     assert 4 * 1024 * 1024 <= sum(reads) <= 6 * 1024 * 1024
 
 

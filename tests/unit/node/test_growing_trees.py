@@ -29,7 +29,7 @@ def resize(core, segment_entries):
     builder.build()
     while builder._cursors:
         builder.build()
-    builder.due_at = float("inf")
+    builder._scrubbing.rest(float("inf"))
     return core.parts.anti_entropy._forest.tree(0).segments.depth
 
 

@@ -15,4 +15,4 @@ def test_a_replica_notices_the_clients_of_other_coordinators(request_of):
             request_of(cluster)
         cluster.run(1)
         parts.load.read()
-        assert parts.kernel.cluster.has_clients is bool(requests)
+        assert parts.kernel.step.pace.has_clients is bool(requests)

@@ -128,6 +128,7 @@ def test_only_the_overtaken_bucket_is_copied_again_even_across_a_restart():
     copy = snapshot(ring.stores["eu-2"])
     collect(ring)
     restore(ring, "eu-2", copy)
+    ring.run(0.01)
     assert (ring.holders(), ring.holders(INVOICE), ring.counted("old_entries_discarded")) == ([], ring.names, 2)
     ring.stop("eu-2")
     ring.start("eu-2", incarnation=70)

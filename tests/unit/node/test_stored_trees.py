@@ -5,7 +5,6 @@ from random import Random
 import pytest
 
 from crdtkv.ids import identity_prefix
-from crdtkv.node.kernel.events import Now
 from crdtkv.node.replica.summaries import CHANGES_PER_SNAPSHOT, StoredTrees
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -127,11 +126,14 @@ def test_the_scrub_keeps_to_its_rate_and_resumes_after_a_restart():
     assert cluster.stores["eu-1"].get(rows.SCRUBBED)[-1] == (done + 1) % 4
 
 
-def test_the_scrub_yields_to_a_busy_node():
+@pytest.mark.interpreted
+def test_the_scrub_yields_to_clients(monkeypatch):
     cluster = Counted(repair=QUIET | {"rebuild_s": 0.01, "scrub_mib_per_s": 1000})
     cluster.fill(numbered(b"k", 2400))
     cluster.run(2)
-    read_when_idle, idle = cluster.reads.pop(b"d"), cluster._now
-    cluster._now = lambda name: Now(cluster.now_s, idle(name).wall_ms, last_step_s=0.02)
+    monkeypatch.setattr("crdtkv.node.membership.load_meter.NOTICED_PER_S", -1)
+    read_when_idle = cluster.reads.pop(b"d")
+    for core in cluster.cores.values():
+        core.parts.load.read()
     cluster.run(2)
     assert 0 < cluster.reads[b"d"] < 0.7 * read_when_idle

@@ -4,8 +4,6 @@ import pytest
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
-from crdtkv.node.tombstone_gc.pace import pause_after
-from crdtkv.node.tombstone_gc.upkeep.rule import SPREAD_S
 from crdtkv.storage import rows
 from tests.unit.node.default_world import DefaultWorld
 
@@ -68,15 +66,8 @@ def test_a_node_works_off_a_backlog_at_thousands_of_keys_a_second(kind, backlog)
     assert rate_of(kind, backlog) > 3000
 
 
-def test_beside_clients_a_small_backlog_is_no_burst_and_a_large_one_has_no_cap():
+def test_beside_clients_a_small_backlog_is_no_burst():
     assert 50 <= rate_of("values", 384, beside_clients=True) < 100
-    assert pause_after(5000, 600_000, SPREAD_S) == 1
-
-
-@pytest.mark.interpreted
-def test_upkeep_does_not_yield_to_the_load_that_it_causes(monkeypatch):
-    monkeypatch.setattr("crdtkv.node.membership.membership.BUSY_PER_S", 0)
-    assert rate_of("values", 384) > 3000
 
 
 def test_a_dead_key_is_gone_two_hours_after_one_grace_period_however_late_its_upkeep_was():

@@ -24,7 +24,7 @@ from crdtkv.node.replica.due_rows import Item
 from crdtkv.node.replica.expiry_queue import REMOVALS, reminder_in
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.upkeep.batches import Upkeep
-from crdtkv.node.tombstone_gc.upkeep.rule import Rule
+from crdtkv.node.tombstone_gc.upkeep.rule import VALUE_S, Rule
 
 #: While other nodes have not voided their part of an entry, it is read again after this share of the wait so far.
 AGAIN_SHARE: Final = 0.25
@@ -35,7 +35,7 @@ class ExpiredValues(Rule):
     """The removals of one node."""
 
     def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep) -> None:
-        super().__init__(kernel, replica, upkeep, replica.entries.expiring.queue)
+        super().__init__(kernel, replica, upkeep, replica.entries.expiring.queue, VALUE_S)
 
     def is_ready(self, item: Item) -> bool:
         """See `Rule.is_ready`."""

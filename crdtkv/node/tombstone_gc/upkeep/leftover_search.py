@@ -9,13 +9,14 @@ from typing import Final
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.traces import TRACED
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.tombstone_gc.upkeep.batches import Backlog
 from crdtkv.node.tombstone_gc.upkeep.leftovers import Found, Leftovers
 from crdtkv.ring.token import TOKEN_BITS, TOKEN_BYTES, bucket_in
 from crdtkv.storage import rows
 from crdtkv.storage.short_pages import scan_page
-from crdtkv.storage.store import Store
+from crdtkv.storage.store import Store, size_of
 
 #: The search rests until this share of the period is due, and at least for this long, which also spaces its saves.
 REST_SHARE: Final = 1 / 1024
@@ -23,7 +24,9 @@ REST_MIN_MS: Final = 1000
 #: Collections take long to parse, so pages are short.
 PAGE_ROWS: Final = 32
 PAGE_BYTES: Final = 64 * 1024
-PAUSE_S: Final = 0.01
+ROW_S: Final = 30e-6
+#: Its hurry once a whole period is overdue.
+HURRY_MAX: Final = 20
 
 
 class LeftoverSearch(Scheduled):
@@ -43,7 +46,8 @@ class LeftoverSearch(Scheduled):
         #: The row at which the search continues, empty while it rests; and the time up to which it goes.
         self._start = b""
         self._goal_ms = 0
-        self._next_at_s = self._save_at_s = 0.0
+        self._save_at_s = 0.0
+        self._job = Job(kernel.step.pace, ROW_S)
 
     @property
     def backlog(self) -> Backlog:
@@ -55,20 +59,20 @@ class LeftoverSearch(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when the next page is read; the end of a rest can wait for any step."""
-        return self._next_at_s if self._start else None
+        return self._job.due_at_s if self._start else None
 
     def run_due(self) -> None:
         """Read a page if one is due."""
         now = self._step.now
-        if not self._period_ms or now.monotonic_s < self._next_at_s:
+        if not self._period_ms:
             return
         if self._leftovers.obstacle or self._step.time.is_unsure:
             self._start = b""
             return
         if not self._start and abs(now.wall_ms - self._until_ms) >= self._rest_ms:
             self._begin(max(0, now.wall_ms))
-        if self._start:
-            self._next_at_s = now.monotonic_s + PAUSE_S
+        if self._start and self._job.takes_turn():
+            self._job.hurry = max(1.0, HURRY_MAX * self.backlog.due / 100)
             self._read_page()
         is_time = self._saved_ms > 0 and now.monotonic_s >= self._save_at_s
         if self._until_ms != self._saved_ms and (is_time or self._store.has_writes):
@@ -87,6 +91,7 @@ class LeftoverSearch(Scheduled):
         began_ms = self._until_ms - self._until_ms % self._period_ms
         stop = self._row_at(self._goal_ms - began_ms)
         page, is_end = scan_page(self._store, self._start, stop, PAGE_ROWS, 1, PAGE_BYTES)
+        self._job.charge(len(page) + 1, size_of(page))
         for row, encoded in page:
             storage_key = rows.storage_key_in(row)
             token = int.from_bytes(storage_key[:TOKEN_BYTES], "big")

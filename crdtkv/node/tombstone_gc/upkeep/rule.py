@@ -9,16 +9,19 @@ from typing import Final
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.pace import Job
 from crdtkv.node.replica.due_rows import DueRows, Item
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.tombstone_gc.pace import pause_after
 from crdtkv.node.tombstone_gc.upkeep.batches import BATCH, BATCH_BYTES, Upkeep
 
-#: The time between the turns of a rule that has work left, and of any other.
-BUSY_PAUSE_S: Final = 0.025
+#: The time between the turns of a rule that has no work left.
 PAUSE_S: Final = 1.0
-#: Beside clients, a backlog is spread over this time (`pace`).
+#: Beside clients, a backlog is spread over this time (`kernel.pace`).
 SPREAD_S: Final = 120.0
+#: The cost of an operation on a value, and on a collection. Reviewing a row costs `1 / REVIEWED` of an operation.
+VALUE_S: Final = 150e-6
+COLLECTION_S: Final = 400e-6
+REVIEWED: Final = 16
 #: The rest between two reviews: for each waiting row, as a share of the wait of the oldest, and at most.
 REST_A_ROW_S: Final = 0.0005
 REST_SHARE: Final = 0.125
@@ -28,20 +31,20 @@ REST_MAX_S: Final = 60.0
 class Rule(ABC):
     """One reason for operations: it knows the keys that are due, the proof that each needs, and the operation."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, queue: DueRows) -> None:
+    def __init__(
+        self, kernel: Kernel, replica: Replica, upkeep: Upkeep, queue: DueRows, key_s: float = COLLECTION_S
+    ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
         self._expiring = replica.entries.expiring
         self._upkeep = upkeep
         self.queue = queue
-        #: Whether it has work left, and when its next turn is due, monotonic.
+        self.job = Job(kernel.step.pace, key_s)
+        #: Whether it has work left.
         self.is_behind = False
-        self.turn_at_s = kernel.step.now.monotonic_s
         #: By key: the rows that were taken, and await a look.
         self._taken: dict[bytes, list[Item]] = {}
-        #: The operations since the last pause.
-        self._made = 0
         self._oldest_ms = 0
         self._moved_s = self._reviewed_s = kernel.step.now.monotonic_s
 
@@ -73,17 +76,20 @@ class Rule(ABC):
         if not queue.is_empty:
             self._expiring.running.save(self._expiring.margin_ms)
         self.is_behind = not queue.is_counted
+        taken = 0
         if self._upkeep.may_write:
-            if not self._taken:
-                self._take()
-            if self._taken:
-                self._upkeep.begin([*self._taken], self._look_at_taken)
-            self.is_behind = self.is_behind or bool(self._taken) or queue.ahead > 0 or queue.is_in_review
-        pause_s = pause_after(self._made, queue.due, SPREAD_S) if self._cluster.has_clients else 0.0
-        self._made = 0
-        self.turn_at_s = self._step.now.monotonic_s + max(pause_s, BUSY_PAUSE_S if self.is_behind else PAUSE_S)
+            taken = len(self._taken) or self._take()
+            self.is_behind = self.is_behind or queue.ahead > 0 or queue.is_in_review
+        self.job.charge((taken + BATCH * (not queue.is_counted)) // REVIEWED)
+        if taken and self._taken:
+            self._upkeep.begin([*self._taken][: self.job.rows(BATCH)], self._look_at_taken)
+            self.is_behind = self.is_behind or bool(self._taken)
+        if not self.is_behind:
+            self.job.rest(PAUSE_S)
+            self.job.end_backlog()
 
-    def _take(self) -> None:
+    def _take(self) -> int:
+        """Choose the next rows for a look; return how many were considered."""
         queue, now_s = self.queue, self._step.now.monotonic_s
         if not queue.waiting or queue.oldest_ms != self._oldest_ms:
             self._oldest_ms, self._moved_s = queue.oldest_ms, now_s
@@ -92,14 +98,17 @@ class Rule(ABC):
         if queue.is_in_review or (queue.waiting and now_s >= self._reviewed_s + rest_s):
             self._reviewed_s = now_s
             waiting = queue.take_waiting(BATCH)
-        for item in self.chosen(waiting, queue.take_new(BATCH)):
+        new = queue.take_new(BATCH)
+        for item in self.chosen(waiting, new):
             self._taken.setdefault(item.storage_key, []).append(item)
+        return len(waiting) + len(new)
 
     def _look_at_taken(self) -> None:
-        size_bytes = 0
-        for storage_key in [*self._taken][:BATCH]:
-            if size_bytes >= BATCH_BYTES:
+        looks = size_bytes = 0
+        for storage_key in [*self._taken][: self.job.rows(BATCH)]:
+            if size_bytes >= self.job.size(BATCH_BYTES):
                 break
+            looks += 1
             items = [item for item in self._taken.pop(storage_key) if self.queue.is_current(item)]
             entry = self._replica.entries.get(storage_key) if self._upkeep.serves(storage_key) else None
             if entry is None:
@@ -108,4 +117,6 @@ class Rule(ABC):
             elif items and not self._upkeep.is_in_use(storage_key):
                 size_bytes += entry.size
                 self.look(storage_key, entry, items)
-        self._made += self._upkeep.operations
+        made = self._upkeep.operations
+        self.job.charge(max(made, -(-looks // 2)), size_bytes)
+        self.job.spread(made, self.queue.due, SPREAD_S)

@@ -25,7 +25,7 @@ class Rules(Scheduled):
             "voiding": [ExpiredTraces(kernel, replica, upkeep), ExpiredMembers(kernel, replica, upkeep)],
             "pruning": [Pruning(kernel, replica, upkeep, removals), removals, self.leftovers],
         }
-        #: In the order of their next turns, so that the backlog of one does not starve another.
+        #: In the order of their last turns, so that the backlog of one does not starve another.
         self._rules = [rule for rules in self._named.values() for rule in rules]
 
     def backlogs(self) -> dict[str, Backlog]:
@@ -37,13 +37,19 @@ class Rules(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when a backlog is continued; anything else can wait for any step."""
-        for rule in self._rules:
-            if rule.is_behind and not self._upkeep.is_busy:
-                return rule.turn_at_s
-        return None
+        earliest_s = None
+        for rule in () if self._upkeep.is_busy else self._rules:
+            if rule.is_behind and (earliest_s is None or rule.job.due_at_s < earliest_s):
+                earliest_s = rule.job.due_at_s
+        return earliest_s
 
     def run_due(self) -> None:
         """Begin the batches that are due."""
-        while self._rules[0].turn_at_s <= self._step.now.monotonic_s and not self._upkeep.is_busy:
-            self._rules[0].take_turn()
-            self._rules.sort(key=lambda rule: rule.turn_at_s)
+        for rule in [*self._rules]:
+            if self._upkeep.is_busy or rule.job.rests_until_s > self._step.now.monotonic_s:
+                continue
+            if not rule.job.takes_turn():
+                break
+            rule.take_turn()
+            self._rules.remove(rule)
+            self._rules.append(rule)
