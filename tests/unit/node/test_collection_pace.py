@@ -144,10 +144,10 @@ def test_beside_clients_a_backlog_goes_in_small_batches_within_the_settle_time(m
 @pytest.mark.parametrize(("slow_for_s", "grows"), [(2, False), (math.inf, True)])
 def test_beside_clients_batches_grow_with_a_lasting_delay_but_not_in_a_stall(monkeypatch, slow_for_s, grows):
     monkeypatch.setattr(sweep, "KEY_S", SLICE_S)
-    world, sizes = due_beside_clients(monkeypatch, 6000)
+    world, sizes = due_beside_clients(monkeypatch, 3000)
     while not world.counted("tombstones_collected"):
         world.settle(world.tick_s)
-    began_s, world.tick_s = world.now_s, 0.04
+    began_s, world.tick_s = world.now_s, 0.02
     while world.now_s < began_s + 8:
         world.delay_s = 0.3 if world.now_s < began_s + slow_for_s else 0.0
         world.settle(0.2)
