@@ -127,7 +127,7 @@ class Story:
         self.machine.note(f"{path} is lost")
         if (chance := self.random.random()) < 0.5:
             path.unlink(missing_ok=True)
-        elif chance < 0.75 or not path.exists():
+        elif chance < 0.75 or not path.exists() or path.stat().st_size < 6:
             path.write_bytes(b"\x1f")
         else:
             content = path.read_bytes()
