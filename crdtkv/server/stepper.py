@@ -110,7 +110,7 @@ class Stepper:
         if self._stepped is not None:
             self._stepped()
         pace = self._core.parts.kernel.step.pace
-        if pace.has_clients and 2 * pace.cost_s < pace.slice_s:  # more nodes would not shorten a background slice
+        if pace.has_clients and not pace.has_had_slice:  # more nodes would not shorten a background slice
             took_s = time.monotonic() - now.monotonic_s
             self.wait_integral += took_s * took_s / 2
 

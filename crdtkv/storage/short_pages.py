@@ -7,7 +7,7 @@ pieces of growing size, each of which corrects the estimate.
 from typing import Final
 
 from crdtkv.storage.patching import page_rows
-from crdtkv.storage.store import SCAN_BYTES, Row, Store, is_whole
+from crdtkv.storage.store import SCAN_BYTES, Row, Store, is_whole, size_of
 
 FIRST_PIECE_ROWS: Final = 32
 
@@ -29,6 +29,6 @@ def scan_page(
         found += piece
         if is_whole(piece, wanted, limit_bytes):
             break
-        limit_bytes -= sum([len(entry) for _, entry in piece])
+        limit_bytes -= size_of(piece)
         start = piece[-1][0] + b"\0"
     return found, True

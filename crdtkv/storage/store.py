@@ -25,7 +25,7 @@ def size_of(found: list[Row]) -> int:
 
 def is_whole(found: list[Row], limit: int, limit_bytes: int = SCAN_BYTES) -> bool:
     """Return whether a scan with these limits reached the end of its range."""
-    return len(found) < limit and sum(len(value) for _, value in found) < limit_bytes
+    return len(found) < limit and size_of(found) < limit_bytes
 
 
 class Store(Protocol):

@@ -42,7 +42,7 @@ class Pace:
         #: When the next slice may begin, monotonic.
         self.free_at_s = now.monotonic_s
         #: The estimated cost of the slices in this step, and the pause that they call for.
-        self.cost_s = 0.0
+        self._cost_s = 0.0
         self._pause_s = 0.0
         #: What `free_at_s` was before them.
         self._from_s = now.monotonic_s
@@ -51,21 +51,21 @@ class Pace:
         self._steps = 0
 
     @property
-    def slice_s(self) -> float:
-        """The cost of a whole slice."""
-        return SLICE_S if self.has_clients else IDLE_SLICE_S
+    def has_had_slice(self) -> bool:
+        """Whether the background work of this step has cost half a slice or more."""
+        return 2 * self._cost_s >= (SLICE_S if self.has_clients else IDLE_SLICE_S)
 
     @property
     def has_time(self) -> bool:
         """Whether this step may begin another slice."""
-        return self._from_s <= self.now_s and 2 * self.cost_s < self.slice_s
+        return self._from_s <= self.now_s and not self.has_had_slice
 
     def begin_step(self, now: Now) -> None:
         """Let the pause follow the real end of the last step."""
-        if self.cost_s:
-            slowdown = min(max(1.0, now.last_step_s / self.cost_s), SLOWDOWN_MAX)
+        if self._cost_s:
+            slowdown = min(max(1.0, now.last_step_s / self._cost_s), SLOWDOWN_MAX)
             self.free_at_s = max(self.free_at_s, self._from_s + now.last_step_s + slowdown * self._pause_s)
-            self.cost_s = self._pause_s = 0.0
+            self._cost_s = self._pause_s = 0.0
         self.now_s = now.monotonic_s
         self._from_s = max(self.free_at_s, self.now_s)
         self._steps += 1
@@ -83,7 +83,7 @@ class Pace:
 
     def charge(self, cost_s: float, share: float) -> None:
         """Note work of this step."""
-        self.cost_s += cost_s
+        self._cost_s += cost_s
         if self.has_clients and share < 1:
             self._pause_s += cost_s * (1 / share - 1)
         self.free_at_s = self._from_s + self._pause_s
@@ -92,7 +92,7 @@ class Pace:
 class Job:
     """One kind of background work. `row_s` is what a row costs the node that has most work with it, compiled.
 
-    `python benchmarks ceilings` measures those costs.
+    The costs are estimates, derived from the rates of `python benchmarks ceilings`.
     """
 
     def __init__(self, pace: Pace, row_s: float, share: float = SHARE) -> None:
@@ -100,9 +100,10 @@ class Job:
         self._row_s = row_s
         self._share = share
         self.hurry = 1.0
-        #: For `spread`: by how much it is behind, when that was worked out, and when it has no lead any more.
+        #: For `spread`: by how much it is behind (negative: ahead), and when that was worked out.
         self._late_s = 0.0
         self._spread_s: float | None = None
+        #: It takes no turn before this time, monotonic.
         self.rests_until_s = pace.now_s
 
     @property
