@@ -8,6 +8,9 @@ A core has no clock to time a slice with. It estimates the cost from rows and by
 long the whole step took. If that was longer, because the host is slow or busy, so is the pause.
 
 A fixed share would cap the rate of a job. So the slices and the share of one that falls behind grow by its `hurry`.
+
+Some work cannot wait for a turn, such as a page that another data center sends. It lengthens the pause too, but within
+two limits, or a steady flow of it would stop all jobs.
 """
 
 from typing import Final
@@ -25,6 +28,10 @@ REPAIR_SHARE: Final = 0.5
 BYTE_S: Final = 5e-9
 #: A long step makes the pause at most this many times as long.
 SLOWDOWN_MAX: Final = 3.0
+#: No pause ends later than this after the last work.
+PAUSE_MAX_S: Final = 0.25
+#: If no job has had a turn for this long, the first in line gets one in spite of the pause.
+WAIT_MAX_S: Final = 0.1
 #: The least rate at which a backlog is spread.
 ROWS_PER_S_MIN: Final = 50.0
 #: The hurry of a spread backlog grows by 1 for each `LATE_S` that it is late. A stall counts as `STALL_MAX_S` at most.
@@ -46,9 +53,10 @@ class Pace:
         self._pause_s = 0.0
         #: What `free_at_s` was before them.
         self._from_s = now.monotonic_s
-        #: The jobs that wait, each with the last step in which it asked.
-        self._line: dict[Job, int] = {}
-        self._steps = 0
+        #: The jobs that wait, each with whether it has asked in this step.
+        self._line: dict[Job, bool] = {}
+        #: When the first of them has waited too long; None until the step after a turn.
+        self._overdue_at_s: float | None = None
 
     @property
     def has_had_slice(self) -> bool:
@@ -64,29 +72,36 @@ class Pace:
         """Let the pause follow the real end of the last step."""
         if self._cost_s:
             slowdown = min(max(1.0, now.last_step_s / self._cost_s), SLOWDOWN_MAX)
-            self.free_at_s = max(self.free_at_s, self._from_s + now.last_step_s + slowdown * self._pause_s)
+            self._pause_for(now.last_step_s, slowdown * self._pause_s)
             self._cost_s = self._pause_s = 0.0
         self.now_s = now.monotonic_s
         self._from_s = max(self.free_at_s, self.now_s)
-        self._steps += 1
+        if self._line:
+            self._line = {job: False for job, has_asked in self._line.items() if has_asked}
+        if not self._line:
+            self._overdue_at_s = None
+        elif self._overdue_at_s is None:
+            self._overdue_at_s = self.now_s + WAIT_MAX_S
 
     def grants(self, job: "Job") -> bool:
         """Return whether it is a job's turn. If not, it keeps its place for as long as it asks in every step."""
-        self._line[job] = self._steps
-        if not self.has_time:
+        self._line[job] = True
+        is_overdue = self._overdue_at_s is not None and self._overdue_at_s <= self.now_s
+        if not (self.has_time or is_overdue) or next(iter(self._line)) is not job:
             return False
-        while self._line[first := next(iter(self._line))] < self._steps - 1:
-            del self._line[first]
-        if first is job:
-            del self._line[job]
-        return first is job
+        del self._line[job]
+        self._overdue_at_s = None
+        return True
 
     def charge(self, cost_s: float, share: float) -> None:
         """Note work of this step."""
         self._cost_s += cost_s
         if self.has_clients and share < 1:
             self._pause_s += cost_s * (1 / share - 1)
-        self.free_at_s = self._from_s + self._pause_s
+        self._pause_for(0.0, self._pause_s)
+
+    def _pause_for(self, step_s: float, pause_s: float) -> None:
+        self.free_at_s = step_s + min(self._from_s + pause_s, self.now_s + PAUSE_MAX_S)
 
 
 class Job:

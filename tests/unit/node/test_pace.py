@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.node.kernel.events import Now
-from crdtkv.node.kernel.pace import ROWS_PER_S_MIN, SHARE, SLICE_S, Job, Pace
+from crdtkv.node.kernel.pace import PAUSE_MAX_S, ROWS_PER_S_MIN, SHARE, SLICE_S, WAIT_MAX_S, Job, Pace
 
 ROW_S = 50e-6
 
@@ -63,3 +63,17 @@ def test_a_job_that_stops_asking_holds_up_no_other():
 def test_a_backlog_sets_the_rate_even_beyond_the_share_or_on_a_slow_disk(backlog, round_trip_s):
     [rate], _, _ = work(backlog=backlog, round_trip_s=round_trip_s, seconds=400)
     assert rate == pytest.approx(max(ROWS_PER_S_MIN, backlog / 100), rel=0.05)
+
+
+@pytest.mark.parametrize("has_clients", [True, False])
+def test_a_steady_flow_of_work_without_turns_stops_no_job(has_clients):
+    pace = Pace(Now(0.0, 0))
+    pace.has_clients = has_clients
+    inflow, turns = Job(pace, ROW_S), {Job(pace, ROW_S): 0 for _ in range(2)}
+    for step in range(3000):  # a minute of pages that take 20 ms each
+        pace.begin_step(Now(0.02 * step, 0, 0.02))
+        inflow.charge(400)
+        for job in filter(Job.takes_turn, turns):
+            turns[job] += 1
+    assert min(turns.values()) >= 60 / (WAIT_MAX_S + 0.04) / len(turns)
+    assert pace.free_at_s <= 60 + PAUSE_MAX_S
