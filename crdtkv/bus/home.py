@@ -22,7 +22,7 @@ from crdtkv.bus.erasing import Padding
 from crdtkv.bus.server_check import check_server
 from crdtkv.bus.session import FAULTS, Session, reason_of
 from crdtkv.bus.streams import MIB, Streams
-from crdtkv.bus.topology_bucket import Damaged, TopologyBucket
+from crdtkv.bus.topology_bucket import Damaged, Superseded, TopologyBucket
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.nats_requirements import PAYLOAD_MIB
 from crdtkv.errors import BusError
@@ -125,6 +125,7 @@ class HomeBus:
 
         Raises:
             Damaged: the cluster was upgraded to a version that this node does not support.
+            Superseded: its data center was rebuilt without it.
         """
         self._serving.set()
         if not self.is_connected:
@@ -154,7 +155,7 @@ class HomeBus:
             await self.topology.look()
         except FAULTS as error:
             self._warn("topology", [f"the topology bucket is unavailable ({self._connection.explain(error)})"])
-        except Damaged as error:
+        except (Damaged, Superseded) as error:
             if not self._outdated.done():
                 self._outdated.set_exception(error)
         else:

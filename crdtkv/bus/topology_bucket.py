@@ -23,7 +23,7 @@ from crdtkv.errors import BusError, ProtocolError
 from crdtkv.ids import MAX_STARTS
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.events import Event, PositionRecorded, TopologyChanged
-from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.agreement import document_to_write, is_rebuilt
 from crdtkv.ring.lives import new_life
 from crdtkv.ring.topology import NewerCluster, Topology
 from crdtkv.wire import subjects
@@ -47,6 +47,10 @@ class Damaged(ProtocolError):
         super().__init__(reason)
         self.revision = revision
         self.is_newer = is_newer
+
+
+class Superseded(ProtocolError):
+    """The document that this node knows, and so its disk, is from before its data center was rebuilt."""
 
 
 class TopologyBucket:
@@ -84,6 +88,7 @@ class TopologyBucket:
         Raises:
             Damaged: the document is damaged, and this node knows none that could replace it; or this node starts, and
                 the document is newer than this package.
+            Superseded: the data center was rebuilt without this node.
             BusError: this node knows no document, and JetStream cannot store one.
         """
         logged = ""
@@ -108,6 +113,12 @@ class TopologyBucket:
                     raise
                 log.error("the topology document is damaged, writing the last one again: %s", damaged)
                 found, revision = None, damaged.revision
+            if found and self.known and is_rebuilt(found, self.known):
+                raise Superseded(
+                    f"{self._datacenter} was rebuilt from a backup, and the disk of {self._node} is from before that: "
+                    "move its data directory away, then start it again. To go back to the old disks instead, stop "
+                    f"all nodes of {self._datacenter}, and delete the NATS bucket {self._name}"
+                )
             mine = document_to_write(found, self.known, self._first)
             if mine is None:
                 assert found is not None
@@ -120,7 +131,10 @@ class TopologyBucket:
             return mine
 
     async def look(self) -> None:
-        """Follow the document; write the last known one again if the bucket was lost. Raises `FAULTS` and `Damaged`."""
+        """Follow the document; write the last known one again if the bucket was lost.
+
+        Raises `FAULTS`, `Damaged` and `Superseded`.
+        """
         self._found(await self._agree())
         # All nodes support the version of the cluster, so a later one in the document is damage from now on.
         self._is_serving = True

@@ -15,7 +15,8 @@ Invariants:
 - No data center that was added or removed is forgotten, and no step of a change of the ring is undone, for the same
   reason: nodes that have ended a change, and nodes that have not begun it, would have quorums that do not overlap.
 - No change of the bucket catalog is undone: a dropped bucket would come back. Nor is the beginning or end of a restore.
-- A data center keeps its life, and every step of it, while any node has them (`ring.lives`).
+- A data center keeps its life, and every step of it, while any node has them (`ring.lives`). The exception is a life
+  that an operator has replaced by restoring a backup onto other disks (`is_rebuilt`).
 - The version of the cluster only grows: entries may need it. But the document of a first start, which names the newest
   version, does not raise that of a cluster whose bucket was lost: its disks are unknown there.
 """
@@ -39,12 +40,26 @@ def document_to_write(found: Topology | None, known: Topology | None, first: Top
         return known or first
     if known is None or known == found:
         return None
+    if is_rebuilt(known, found):
+        return replace(known, epoch=max(known.epoch, found.epoch) + 1)
     if known.epoch > found.epoch or is_far_ahead(found, known):
         return known
     right = corrected(found, known)
     if right is found and known.epoch < found.epoch:
         return None
     return replace(right, epoch=found.epoch + 1)
+
+
+def is_rebuilt(later: Topology, earlier: Topology) -> bool:
+    """Return whether a data center has begun a new life on other disks since, and a backup was restored into it.
+
+    A new life alone proves nothing: empty nodes begin one if NATS is lost too. One that joins the rest of its cluster
+    takes over the record of earlier restores, so only further ones count then.
+    """
+    is_same_cluster = later.life.cluster == earlier.life.cluster
+    before = {*earlier.restores.begun, *earlier.restores.ended} if is_same_cluster else set()
+    is_restored = not before.issuperset(later.restores.begun + later.restores.ended)
+    return later.life.id > earlier.life.id and is_restored and not _share_a_disk(later, earlier)
 
 
 def is_far_ahead(found: Topology, known: Topology) -> bool:

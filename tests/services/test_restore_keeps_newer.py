@@ -169,3 +169,24 @@ async def test_a_restore_names_accept_loss_if_shards_wait_for_it(tmp_path: Path)
         assert (await run("accept-loss", "--yes")).code == 0
         assert (await run("backup", "restore", tmp_path / "backups")).code == 0
         assert await kv.get("key") == "old"
+
+
+async def test_a_disk_from_before_a_rebuild_is_refused_and_changes_nothing(tmp_path: Path) -> None:
+    place, config = tmp_path / "backups", two_datacenters(2)
+    config = config.model_copy(update={"datacenters": {"eu": config.datacenters["eu"]}})
+    async with LocalCluster(config, tmp_path / "old") as old, crdtkv.connect(config) as kv:
+        await kv.put("price", 1)
+        assert (await program.run("backup", "create", "--to", place, cwd=old.directory)).code == 0
+        await kv.put("damage", 1, consistency="ALL")
+    async with LocalCluster(config.model_copy(update={"await_restore": True}), tmp_path / "new") as new:
+        assert (await program.run("backup", "restore", place, "--name", "latest", cwd=new.directory)).code == 0
+        await new.nodes["eu-2"].stop()
+        (new.directory / "eu-2").rename(tmp_path / "eu-2")
+        shutil.copytree(old.directory / "eu-2", new.directory / "eu-2")
+        with pytest.raises(crdtkv.CrdtkvError, match="eu was rebuilt from a backup, and the disk of eu-2"):
+            await new.start_node("eu-2")
+        shutil.rmtree(new.directory / "eu-2")
+        (tmp_path / "eu-2").rename(new.directory / "eu-2")
+        await new.start_node("eu-2")
+        async with crdtkv.connect(config, timeout=30) as kv:
+            assert await kv.get_many(["price", "damage"]) == {"price": 1, "damage": None}

@@ -9,7 +9,7 @@ import pytest
 from crdtkv.config.buckets import created, dropped
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import ProtocolError
-from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.agreement import document_to_write, is_rebuilt
 from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, may_hand_over, may_merge, with_lost_buckets
 from crdtkv.ring.lives import ORIGINAL, PROVISIONAL, Kept, new_life
 from crdtkv.ring.peers import with_peer, without_peer
@@ -113,3 +113,31 @@ def test_all_buckets_wait_until_a_rebuilt_data_center_has_the_catalog():
         assert not may_hand_over(us, heard, ["eu", "ap"], "orders")
     informed = with_lost_buckets(replace(us, buckets=eu.buckets), heard, {}).restores
     assert (informed.refuses("orders"), informed.refuses("other")) == (True, False)
+
+
+def on_disks(topology, incarnation, **changes):
+    return replace(topology, nodes=tuple(replace(one, incarnation=incarnation) for one in topology.nodes), **changes)
+
+
+RESTORED = Restores(2, ended=("default",))
+
+
+@pytest.mark.parametrize(
+    ("disk", "has_joined", "restores", "is_replaced"),
+    [
+        ("b", False, RESTORED, True),
+        ("b", False, Restores(1, begun=("default",)), True),
+        ("b", True, Restores(3, ended=("default", "orders")), True),
+        ("b", False, Restores(awaits_all=True), False),
+        ("b", True, RESTORED, False),  # it has only copied the record of the other data centers
+        ("a", False, RESTORED, False),
+    ],
+)
+def test_only_a_restore_onto_other_disks_replaces_a_life(disk, has_joined, restores, is_replaced):
+    old = on_disks(begun("eu"), "a" * 16, epoch=40, restores=RESTORED)
+    new = on_disks(begun("eu", at_ms=2), disk * 16, epoch=7, restores=restores)
+    if has_joined:
+        new = replace(new, life=replace(new.life, cluster=old.life.cluster))
+    assert (is_rebuilt(new, old), is_rebuilt(old, new)) == (is_replaced, False)
+    written = document_to_write(old, new, OLD) or old
+    assert (written == replace(new, epoch=41)) == is_replaced
