@@ -95,6 +95,11 @@ class Series(BaseModel):
     size: int = 0
     format: Literal[1, 2] = 1
 
+    @property
+    def name(self) -> str:
+        """A name that no series of any archive shares."""
+        return f"{self.number}-{self.run}"
+
 
 class Ledger(BaseModel):
     """The archive of the buckets that a `datacenter` stores, or of all. `run` is the archiver that may write it."""

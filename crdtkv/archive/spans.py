@@ -1,6 +1,6 @@
 """The times that can be recovered: from the end of a backup to the next loss, but for the delays in between."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from crdtkv.archive.ledger import Ledger
@@ -23,13 +23,29 @@ class Span(NamedTuple):
     last_ms: int
 
 
-def base_of(ledger: Ledger, name: str, period_ms: tuple[int, int], datacenters: Collection[str]) -> Base:
-    """Describe a complete backup of some data centers. Of the others it has the writes that had been replicated."""
+def base_of(
+    ledger: Ledger,
+    name: str,
+    period_ms: tuple[int, int],
+    datacenters: Collection[str],
+    noted: Mapping[str, Mapping[str, int]] | None = None,
+) -> Base:
+    """Describe a complete backup of some data centers. Of the others it has the writes that had been replicated.
+
+    A series says how far replication had come when the series began, up to an hour before. The backup has `noted` what
+    the ledgers said just before it (`replication_in`), which holds for as long as the same series lasts.
+    """
     began_ms, ended_ms = period_ms
-    earlier = [series.replicated_ms for series in ledger.series if series.began_ms <= began_ms]
-    replicated_ms = earlier[-1] if earlier else dict.fromkeys(ledger.memberships, 0)
-    others = [at_ms for datacenter, at_ms in replicated_ms.items() if datacenter not in datacenters]
+    earlier = [series for series in ledger.series if series.began_ms <= began_ms]
+    replicated_ms = earlier[-1].replicated_ms if earlier else dict.fromkeys(ledger.memberships, 0)
+    later_ms = noted.get(earlier[-1].name, {}) if noted and earlier else {}
+    others = [max(at_ms, later_ms.get(one, 0)) for one, at_ms in replicated_ms.items() if one not in datacenters]
     return Base(name, min([began_ms, *others]), began_ms, ended_ms)
+
+
+def replication_in(ledgers: Iterable[Ledger]) -> dict[str, dict[str, int]]:
+    """Return the `replicated_ms` of each ledger, by the name of its last series."""
+    return {ledger.series[-1].name: ledger.replicated_ms for ledger in ledgers if ledger.series}
 
 
 def is_current(ledger: Ledger, base: Base, floor_ms: int) -> bool:

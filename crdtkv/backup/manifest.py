@@ -92,6 +92,8 @@ class Manifest(_Part):
     after_ms: int = 0
     #: The `timeline_ms` of the cluster's earlier backups, which may be pruned; 0 if there were none.
     since_ms: int = 0
+    #: What the destination's archives knew of replication before the first checkpoint (`spans.replication_in`).
+    replicated_ms: dict[str, dict[str, int]] = {}
     #: The `size` of an `outline`; never stored.
     outlined_size: int = Field(default=0, exclude=True)
 
@@ -148,7 +150,7 @@ class Manifest(_Part):
         has_buckets = holder in self.complete_datacenters if holder else not self.omitted_buckets
         is_own = self.cluster == ledger.cluster and ledger.may_follow(self.identity, began_ms)
         if is_own and self.is_complete and has_buckets and began_ms not in ledger.misdated_ms:
-            return base_of(ledger, self.name, self.period_ms, self.complete_datacenters)
+            return base_of(ledger, self.name, self.period_ms, self.complete_datacenters, self.replicated_ms)
         return None
 
     def to_json(self) -> bytes:

@@ -15,6 +15,8 @@ from functools import reduce
 from typing import NamedTuple
 
 from crdtkv.archive.identity import Identity
+from crdtkv.archive.spans import replication_in
+from crdtkv.backup.archive_objects import ledgers_at
 from crdtkv.backup.completeness import moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.manifest import BucketCopy, File, Manifest
 from crdtkv.backup.node_source import NodeFailed, NodeSource
@@ -86,6 +88,7 @@ class Upload:
         if not may_rename:
             await asyncio.to_thread(self._repository.require_unused, self._name)
         self._earlier = await asyncio.to_thread(self._repository.finished, lambda _: None)
+        self._replicated_ms = await asyncio.to_thread(self._replication)
         try:
             await self._on_each_node(lambda source: source.stage(self._run, self._staging))
             self._draft = draft = self._manifest(may_be_incomplete)
@@ -106,6 +109,13 @@ class Upload:
     @property
     def _working(self) -> list[NodeSource]:
         return [source for source in self._sources if source.node not in self._failures]
+
+    def _replication(self) -> dict[str, dict[str, int]]:
+        """Return what the archives know of replication. Without it, a recovery only has to replay more."""
+        try:
+            return replication_in(ledgers_at(self._repository.destination, lambda _: None).values())
+        except StorageError:
+            return {}
 
     async def _on_each_node(self, act: Callable[[NodeSource], Awaitable[None]]) -> None:
         async def attempt(source: NodeSource) -> None:
@@ -170,6 +180,7 @@ class Upload:
             restored_buckets=restored if all(topology.features.restores for topology in topologies) else None,
             after_ms=self._earlier[-1].order[0] + 1 if self._earlier else 0,
             since_ms=min([one.timeline_ms for one in own], default=0),
+            replicated_ms=self._replicated_ms,
         )
 
     def _includes(self, bucket: BucketConfig, definition: Definition | None) -> bool:

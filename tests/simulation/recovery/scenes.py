@@ -139,8 +139,6 @@ class Story:
             done = self.oracle.export(bucket, ("--at", iso(at_s)), window_at(at_s))
             if is_offered and "skips it" in done.output["stderr"]:
                 violated("archive", f"{iso(at_s)} is listed, but needs {path}")
-        if self.oracle.scope and self.shape.datacenters > 1:  # the next backup may need it too, so follow the manual
-            path.unlink(missing_ok=True)
         self._work()
         self.oracle.must("create")
 

@@ -6,6 +6,7 @@ from crdtkv.admin.backlog_findings import lagging_archives
 from crdtkv.admin.node_status import NodeStatus
 from crdtkv.archive import accounting
 from crdtkv.archive.ledger import GAPS_MAX, Gap, Ledger, with_gap
+from crdtkv.archive.spans import base_of, replication_in
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import BusDown, BusUp
 from crdtkv.storage import rows
@@ -164,6 +165,17 @@ def test_the_backup_of_one_data_center_is_replayed_from_what_it_had_not_received
     world.rounds()
     world.back_up(["eu"])
     assert world.base.from_ms == pytest.approx(cut_ms, abs=100)
+
+
+def test_the_backup_of_one_data_center_needs_no_segment_that_had_been_replicated():
+    world = ArchivedWorld("eu")
+    world.settle(20)
+    world.rounds()
+    noted, period_ms = replication_in([world.ledger]), (world.now_ms, world.now_ms)
+    assert base_of(world.ledger, "b", period_ms, ["eu"], noted).from_ms > world.now_ms - 3000
+    other = world.ledger.series[-1].model_copy(update={"run": "f"})
+    of_another_archive = replication_in([world.ledger.model_copy(update={"series": [other]})])
+    assert base_of(world.ledger, "b", period_ms, ["eu"], of_another_archive).from_ms < world.now_ms - 20_000
 
 
 def test_doctor_names_an_archive_that_stands_still_also_after_a_restart():
