@@ -7,14 +7,13 @@ on both, and on `put_new` to give a name to one backup only. It needs no locks o
 import contextlib
 import io
 import os
-import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, NamedTuple, Protocol
 
 from crdtkv.errors import StorageError
-from crdtkv.storage.files import make_private_directory, sync_directory
+from crdtkv.storage.files import copy_durably, make_private_directory, sync_directory
 
 #: The prefix and suffix of a file that is being written, or whose writer was killed.
 PARTIAL_PREFIX, PARTIAL = "tmp", ".crdtkv-partial"
@@ -120,9 +119,7 @@ class Directory:
             try:
                 with open(descriptor, "wb") as file:
                     content.seek(0)
-                    shutil.copyfileobj(content, file)
-                    file.flush()
-                    os.fsync(descriptor)
+                    copy_durably(content, file)
                 place(partial, path)
             finally:
                 Path(partial).unlink(missing_ok=True)

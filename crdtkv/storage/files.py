@@ -14,10 +14,12 @@ import stat
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TextIO
+from typing import IO, TextIO
 
 PRIVATE_DIRECTORY = 0o700
 PRIVATE_FILE = 0o600
+#: A large file is synced while it grows, because every other fsync on a disk waits for the bytes that one covers.
+SYNC_EVERY_BYTES = 4 * 1024 * 1024
 
 
 def write_whole(path: Path, text: str) -> None:
@@ -47,6 +49,15 @@ def replacing(path: Path, mode: int | None = None) -> Iterator[TextIO]:
             os.unlink(name)
         raise
     sync_directory(target.parent)
+
+
+def copy_durably(content: IO[bytes], file: IO[bytes]) -> None:
+    """Copy the rest of `content` into a file, and sync each part."""
+    size = SYNC_EVERY_BYTES
+    while size == SYNC_EVERY_BYTES:
+        size = file.write(content.read(SYNC_EVERY_BYTES))
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def sync_directory(directory: Path) -> None:

@@ -1,8 +1,11 @@
 """The options with which a store opens RocksDB."""
 
+from pathlib import Path
+
 from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options
 
 from crdtkv.storage import blob_policy
+from crdtkv.storage.files import SYNC_EVERY_BYTES
 
 #: Bounds on how many tables and blob files may be open at a time; by default RocksDB opens all of them at startup.
 OPEN_FILES_MIN = 256
@@ -15,11 +18,14 @@ STALL_TABLES = 32
 STALL_BYTES = 64 << 30
 
 _MIB = 1024 * 1024
+_BASE_OPTIONS = Path(__file__).with_name("base_options")
 
 
 def options_of(block_cache_mib: int, write_buffer_mib: int, open_files: int) -> Options:
     """Return the options for these sizes."""
-    options = Options(raw_mode=True)
+    options, _ = Options.load_latest(str(_BASE_OPTIONS))
+    # rocksdict is built without `sync_file_range`, so this has an effect only with `strict_bytes_per_sync`.
+    options.set_bytes_per_sync(SYNC_EVERY_BYTES)
     options.create_if_missing(True)
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     options.set_write_buffer_size(write_buffer_mib * _MIB)

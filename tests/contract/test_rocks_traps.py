@@ -15,6 +15,7 @@ from rocksdict import AccessType, Options, Rdict, ReadOptions
 
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.storage import identity
+from crdtkv.storage.files import SYNC_EVERY_BYTES
 from crdtkv.storage.identity import Owner
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.rocks_errors import opening_failed, operation_failed
@@ -439,6 +440,8 @@ def test_the_configured_options_apply_to_an_existing_store(tmp_path: Path) -> No
     assert f"capacity : {96 << 20}" in log
     assert f"write_buffer_size: {48 << 20}" in log
     assert "filter_policy: bloomfilter" in log
+    assert f"Options.bytes_per_sync: {SYNC_EVERY_BYTES}" in log
+    assert "Options.strict_bytes_per_sync: 1" in log
 
 
 @pytest.mark.parametrize("unsynced_bytes", [3_000, 100_000])
