@@ -4,6 +4,7 @@ A node merges each page from the key indexes of the replicas. While those are mi
 the page itself from a scan of the whole prefix: the result is the same, but the cost is that of the scan.
 """
 
+import time
 from collections.abc import AsyncIterator
 from typing import Any, NamedTuple
 
@@ -17,6 +18,8 @@ from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange, prefix_end
 
 #: The keys that one scan yields in the absence of an index. Up to twice as many entries are in memory.
 UNINDEXED_PAGE_ROWS = 10_000
+#: For how long, and for how many beginnings of ranges, a client remembers that the first page had only tombstones.
+DEAD_START_S, DEAD_STARTS_MAX = 600.0, 1024
 
 _Rows = list[tuple[bytes, ValueEntry[Any] | None]]
 
@@ -59,7 +62,7 @@ class RangeRead(NamedTuple):
 
     async def _pages(self, codec: Codec[Any], keys_only: bool) -> AsyncIterator[_Rows]:
         self.executor.host.check_loop()
-        keys, left, skips = self.keys, self.limit, False
+        keys, left, skips = self.keys, self.limit, self._has_dead_start
         page_rows = min(scanning.PAGE_ROWS, left or scanning.PAGE_ROWS)
         while True:
             page = await self.executor.range_page(keys, page_rows, keys_only, self.level, self.timeout_s, skips)
@@ -71,10 +74,29 @@ class RangeRead(NamedTuple):
             yield found[:left]
             if not end or (left is not None and (left := left - len(found)) <= 0):
                 return
+            if keys is self.keys and not (found or skips):
+                self._note_dead_start()
             keys = keys.after(end)
             # A small limit must not crawl through tombstones.
             skips = not found
             page_rows = min(scanning.PAGE_ROWS if found else MAX_PAGE_ROWS, 2 * page_rows)
+
+    @property
+    def _start(self) -> tuple[object, ...]:
+        keys = self.keys
+        return keys.prefixes, keys.reverse, keys.stop if keys.reverse else keys.start
+
+    @property
+    def _has_dead_start(self) -> bool:
+        """Whether to skip before the first page, as at the head of a queue."""
+        return time.monotonic() < self.executor.dead_starts.get(self._start, 0.0)
+
+    def _note_dead_start(self) -> None:
+        noted = self.executor.dead_starts
+        noted.pop(self._start, None)
+        noted[self._start] = time.monotonic() + DEAD_START_S
+        if len(noted) > DEAD_STARTS_MAX:
+            del noted[next(iter(noted))]
 
     async def _by_scan(self, keys: KeyRange, count: int, codec: Codec[Any]) -> tuple[_Rows, bytes]:
         """Return the first keys of a range, and the last of them if more may follow."""

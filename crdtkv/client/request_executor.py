@@ -38,6 +38,8 @@ class RequestExecutor:
         self.default_level = default_level
         self.timeout_s = timeout_s
         self.observations = observations if observations is not None else Observations()
+        #: The beginnings of ranges at which to skip tombstones first, and until when, monotonic.
+        self.dead_starts: dict[tuple[object, ...], float] = {}
         self._levels: dict[str, ConsistencyLevel] = {}
 
     @property

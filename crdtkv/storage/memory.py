@@ -6,7 +6,7 @@ Committed batches wait in `_unsynced` until a `sync`; `crash` drops a suffix of 
 import sys
 from bisect import bisect_left, insort
 
-from crdtkv.storage.store import SCAN_BYTES, Row, overlaid_keys
+from crdtkv.storage.store import SCAN_BYTES, Reached, Row, overlaid_keys
 
 Batch = dict[bytes, bytes | None]
 
@@ -48,12 +48,14 @@ class MemoryStore:
         buffered = {row: value for row, value in self._buffer.items() if start <= row < stop}
         return overlaid_keys(self._between(start, stop, limit, reverse), buffered, reverse)[:limit]
 
-    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> Reached:
         """See `Store.first_above`."""
-        for passed, row in enumerate(self.scan_keys(start, stop, limit + 1, reverse)):
-            if passed == limit or not b"" < (self.get(row) or b"") <= bound:
-                return row
-        return None
+        passed, greatest = 0, b""
+        for row in self.scan_keys(start, stop, limit + 1, reverse):
+            if passed == limit or not b"" < (value := self.get(row) or b"") <= bound:
+                return row, passed, greatest
+            passed, greatest = passed + 1, max(greatest, value)
+        return None, passed, greatest
 
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""

@@ -24,7 +24,7 @@ from crdtkv.storage import patch_format, rows
 from crdtkv.storage.gauge import Gauge, NeverBlocks
 from crdtkv.storage.read_ahead import KEPT_BYTES, ReadAhead
 from crdtkv.storage.remnants import Remnants
-from crdtkv.storage.store import SCAN_BYTES, Row, Store, is_whole
+from crdtkv.storage.store import SCAN_BYTES, Reached, Row, Store, is_whole
 
 #: The first byte of a base row; an entry is a CBOR array and never begins with it.
 MARK = b"\0"
@@ -184,7 +184,7 @@ class PatchingStore:
         """See `Store.scan_keys`."""
         return self._store.scan_keys(start, stop, limit, reverse)
 
-    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> Reached:
         """See `Store.first_above`; not for the rows of entries."""
         return self._store.first_above(start, stop, bound, limit, reverse)
 

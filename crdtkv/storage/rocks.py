@@ -47,7 +47,7 @@ from crdtkv.storage.read_pace import SLOW_S, ReadPace
 from crdtkv.storage.rocks_errors import in_one_line, is_damage, opening_failed, operation_failed
 from crdtkv.storage.rocks_options import OPEN_FILES_MIN, STALL_BYTES, STALL_MEMTABLES, STALL_TABLES, options_of
 from crdtkv.storage.rows import is_data
-from crdtkv.storage.store import SCAN_BYTES, Row, overlaid, overlaid_keys
+from crdtkv.storage.store import SCAN_BYTES, Reached, Row, overlaid, overlaid_keys
 from crdtkv.storage.wal_tail import cut_off, zeroed_tail
 
 _MIB = 1024 * 1024
@@ -218,24 +218,26 @@ class RocksStore:
             raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
         return overlaid_keys(found, buffered, reverse)[:limit] if buffered else found
 
-    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> Reached:
         """See `Store.first_above`."""
         if start >= stop:
-            return None
-        found = [*self._buffer]
+            return None, 0, b""
+        found, passed, greatest = [*self._buffer], 0, b""
         try:
             iterator = self._iterator(start, stop, reverse)
-            advance, is_valid, value = iterator.prev if reverse else iterator.next, iterator.valid, iterator.value
-            while is_valid() and limit and b"" < value() <= bound:
+            advance, is_valid, read = iterator.prev if reverse else iterator.next, iterator.valid, iterator.value
+            while is_valid() and passed < limit and b"" < (value := read()) <= bound:
+                if reverse and iterator.key() < start:
+                    break
+                passed, greatest = passed + 1, max(greatest, value)
                 advance()
-                limit -= 1
             if is_valid():
                 found.append(iterator.key())
             iterator.status()
         except Exception as error:
             raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
         found = [row for row in found if start <= row < stop]
-        return (max(found) if reverse else min(found)) if found else None
+        return (max(found) if reverse else min(found)) if found else None, passed, greatest
 
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""

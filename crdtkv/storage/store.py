@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from typing import Protocol
 
 Row = tuple[bytes, bytes]
+#: The row key at which a search has stopped, if any; how many rows it has passed; and the greatest of their values.
+Reached = tuple[bytes | None, int, bytes]
 
 
 SCAN_BYTES = 512 * 1024
@@ -60,10 +62,10 @@ class Store(Protocol):
         """
         ...
 
-    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
-        """Return the first row key with `start <= row < stop` whose value is empty or above `bound`, else None.
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> Reached:
+        """Search for the first row with `start <= row < stop` whose value is empty or above `bound`.
 
-        After `limit` other rows, or at a buffered write, it may return an earlier key of the range.
+        After `limit` other rows, or at a buffered write, it may stop at an earlier row of the range.
 
         Raises:
             StorageError: not every row could be read.

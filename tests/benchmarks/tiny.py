@@ -43,6 +43,7 @@ TINY = {
     "hostile_client": Tiny("--seconds 0.3", "| silent connections |"),
     "hostile_node": Tiny("--seconds 0.3", "both data centers hold the same: True"),
     "hot_key": Tiny("--nodes 3 --clients 1 --workers 1 --core 0", "times as many reads"),
+    "job_queue": Tiny("--finished 600 --nodes 1 --rounds 3", "times the CPU"),
     "hot_writes": Tiny("--members 10 --seconds 0.2 --rounds 1 --workers 2", "| Adds to one set |"),
     "importing": Tiny("--keys 10 --factor 2", "redis              20", "redis-server"),
     "instructions": Tiny("--operations 20", "instructions on all nodes", "valgrind"),

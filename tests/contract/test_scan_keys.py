@@ -41,8 +41,10 @@ def test_the_first_row_above_a_bound_is_found_from_either_end(kind, tmp_path):
     for start, stop, limit, step in product(bounds, bounds, (0, 1, 9), (1, -1)):
         within = [row for row in values if start <= row < stop][::step]
         expected = [row for row in within if row in b"df" or within.index(row) == limit]
-        assert store.first_above(start, stop, b"5", limit, step < 0) == next(iter(expected), None)
+        passed = [values[row] for row in (within[: within.index(expected[0])] if expected else within)]
+        reached = next(iter(expected), None), len(passed), max(passed, default=b"")
+        assert store.first_above(start, stop, b"5", limit, step < 0) == reached
     store.put(b"c", b"")
     store.put(b"gg", b"9")
-    assert [store.first_above(b"a", b"z", b"5", 9, reverse) for reverse in (False, True)] == [b"c", b"gg"]
+    assert [store.first_above(b"a", b"z", b"5", 9, reverse)[0] for reverse in (False, True)] == [b"c", b"gg"]
     store.close()

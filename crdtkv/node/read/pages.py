@@ -9,7 +9,7 @@ from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.reading import Failed
 from crdtkv.node.read.paging import Page, PageCall, Rows, ScanThen, Sources
 from crdtkv.node.replica.disk_gate import DiskGate
-from crdtkv.node.replica.key_index import entries_of, first_not_ended, identities_between, is_indexed, matching
+from crdtkv.node.replica.key_index import KeyIndex, entries_of, identities_between, is_indexed, matching
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of, token_in
@@ -242,11 +242,11 @@ SKIPPED_ROWS: Final = 8_192
 SKIP_WAIT_S: Final = 0.1
 
 
-def skip_range(store: Store, keys: KeyRange, now: HybridTimestamp) -> Page:
+def skip_range(store: Store, index: KeyIndex, keys: KeyRange, now: HybridTimestamp) -> Page:
     """Return no rows, and this node's first storage key of a range that may not have ended (None: there is none)."""
     if not is_indexed(store):
         return [], UNINDEXED
-    first = first_not_ended(store, keys, now, SKIPPED_ROWS)
+    first = index.first_not_ended(keys, now, SKIPPED_ROWS)
     return [], None if first is None else storage_key_of(first)
 
 
@@ -268,7 +268,7 @@ class SkipCall(RangeCall):
 
     def read_own(self) -> Page:
         """Return the first key of this node."""
-        return skip_range(self._sources.store, self._page.keys, self.now)
+        return skip_range(self._sources.store, self._sources.entries.index, self._page.keys, self.now)
 
     def merged(self, pages: list[Page]) -> tuple[Rows, bytes | None]:
         """Return the earliest of the first keys."""

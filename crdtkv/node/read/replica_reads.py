@@ -115,7 +115,7 @@ class ReplicaReads:
             limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
             page, end = read_range(self._cluster, self._store, self._entries, keys, limit)
         else:
-            page, end = skip_range(self._store, keys, request.skips_at)
+            page, end = skip_range(self._store, self._entries.index, keys, request.skips_at)
         answer = PartitionRows(request.id, [[storage_key, entry] for storage_key, entry in page], end)
         self._step.effects.send_when_durable(node, answer)
 

@@ -5,8 +5,8 @@ ranges, and one sorted by partition and then identity, for scans. They are writt
 and deleted in the commit that drops it.
 
 The rows are empty, except that the first may hold the *end* of its entry: the time from which it shows nothing
-(`crdt.visibility.certain_end`). Ranges skip keys that have ended. A missing end only makes them slower, but a wrong
-one would hide a value.
+(`crdt.visibility.certain_end`). Ranges skip keys that have ended (`ended_runs`). A missing end only makes them slower,
+but a wrong one would hide a value.
 
 Older releases do not maintain these rows, so the index exists only from the cluster version that they refuse to run
 under. Existing entries are then indexed in the background. The position of that backfill is stored with its rows, and
@@ -20,6 +20,7 @@ from typing import Any, Final
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.pace import Job
+from crdtkv.node.replica.ended_runs import EndedRuns
 from crdtkv.ring.partition_set import mask_of
 from crdtkv.ring.token import TOP_BITS, identity_in, partition_at, partition_in, top_of
 from crdtkv.storage import rows
@@ -34,7 +35,7 @@ _COMPLETE: Final = rows.DATA_RANGE[1]
 
 
 class KeyIndex(Scheduled):
-    """Writes the index of one store; the functions below read it."""
+    """Writes the index of one store, and skips its ended keys; the functions below read it."""
 
     def __init__(self, kernel: Kernel, store: Store) -> None:
         self._cluster = kernel.cluster
@@ -44,6 +45,7 @@ class KeyIndex(Scheduled):
         #: The first data row that the backfill has not read; empty while there is no index.
         self._until = store.get(rows.INDEXED_UNTIL) or b""
         self._job = Job(kernel.step.pace, BACKFILL_ROW_S)
+        self._ended = EndedRuns(store)
         #: Whether the backfill waits for disk space.
         self.is_paused = False
         #: Returns whether rows are cold, and then calls back when they are read (`DiskGate`).
@@ -68,7 +70,7 @@ class KeyIndex(Scheduled):
         """Index a new entry, in the store's current batch."""
         if self._until:
             for row in self._rows_of(storage_key):
-                self._store.put(row, b"")
+                self._put(row, b"")
 
     def set_end(self, storage_key: bytes, end: HybridTimestamp | None) -> None:
         """Note when an indexed entry ends (None: never), in the store's current batch."""
@@ -76,13 +78,23 @@ class KeyIndex(Scheduled):
             value = b""
             if end is not None and self._cluster.features.range_skips:
                 value = end.to_bytes(8, "big")
-            self._store.put(rows.KEY_INDEX + identity_in(storage_key), value)
+            self._put(rows.KEY_INDEX + identity_in(storage_key), value)
 
     def remove(self, storage_key: bytes) -> None:
         """Remove a dropped entry, in the store's current batch."""
         if self._until:
             for row in self._rows_of(storage_key):
                 self._store.delete(row)
+
+    def first_not_ended(self, keys: KeyRange, now: HybridTimestamp, limit: int) -> bytes | None:
+        """Return the first identity of a range that may not have ended, None if there is none; read at most `limit`."""
+        index, found, bound = rows.KEY_INDEX, [], now.to_bytes(8, "big")
+        for prefix in keys.prefixes:
+            start, stop = index + max(keys.start, prefix), index + min(keys.stop, prefix_end(prefix))
+            row = self._ended.first_not_ended(start, stop, bound, limit // len(keys.prefixes), keys.reverse)
+            if row is not None:
+                found.append(row[len(index) :])
+        return keys.first_of(found)
 
     def restore_missing(self, storage_keys: list[bytes]) -> int:
         """Write the rows that a complete index lacks for these stored entries; return their number."""
@@ -95,7 +107,7 @@ class KeyIndex(Scheduled):
         lacking = [(key, row) for key in storage_keys for row in self._rows_of(key) if self._store.get(row) is None]
         missing = [row for key, row in lacking if self._store.get(rows.data_row(key)) is not None]  # else dropped since
         for row in missing:
-            self._store.put(row, b"")
+            self._put(row, b"")
         return len(missing)
 
     def _restore_late(self, storage_keys: list[bytes]) -> None:
@@ -124,6 +136,10 @@ class KeyIndex(Scheduled):
             return False
         return self._cluster.features.key_index
 
+    def _put(self, row: bytes, value: bytes) -> None:
+        self._store.put(row, value)
+        self._ended.written(row)
+
     def _rows_of(self, storage_key: bytes) -> list[bytes]:
         identity, partition = identity_in(storage_key), partition_in(storage_key, self._partitions)
         return [rows.KEY_INDEX + identity, rows.partition_index(partition) + identity]
@@ -137,17 +153,6 @@ def is_indexed(store: Store) -> bool:
 def identities_between(store: Store, index: bytes, start: bytes, stop: bytes, limit: int, reverse: bool) -> list[bytes]:
     """Return up to `limit` identities with `start <= identity < stop`; `index` is the row prefix of an index."""
     return [row[len(index) :] for row in store.scan_keys(index + start, index + stop, limit, reverse)]
-
-
-def first_not_ended(store: Store, keys: KeyRange, now: HybridTimestamp, limit: int) -> bytes | None:
-    """Return the first identity of a range that may not have ended, None if there is none; pass at most `limit`."""
-    index, found = rows.KEY_INDEX, []
-    for prefix in keys.prefixes:
-        start, stop = index + max(keys.start, prefix), index + min(keys.stop, prefix_end(prefix))
-        row = store.first_above(start, stop, now.to_bytes(8, "big"), limit // len(keys.prefixes), keys.reverse)
-        if row is not None:
-            found.append(row[len(index) :])
-    return keys.first_of(found)
 
 
 def may_have_entries(store: Store, bucket: bytes) -> bool:
