@@ -59,7 +59,6 @@ class HintDelivery(Scheduled):
         self._keys = keys
         self._bytes_per_s = config.max_mib_per_s * _MIB
         self._job = Job(kernel.step.pace, HINT_S, REPAIR_SHARE)
-        self._next_at = 0.0
         self._under_way = 0
         self._last_target = ""
         #: Targets in an anti-entropy session, and the number of dropped hints of each when the session began.
@@ -70,13 +69,13 @@ class HintDelivery(Scheduled):
         if self._preread.is_waiting:
             return None
         can_begin = len(self._hints) and not self._under_way and self._target() is not None
-        return max(self._next_at, self._job.due_at_s) if can_begin else None
+        return self._job.due_at_s if can_begin else None
 
     def run_due(self) -> None:
         """Begin a delivery, if it is time; called at the end of every step."""
         if self._hints.needs_repair:
             self._begin_repairs()
-        if not len(self._hints) or self._under_way or self._step.now.monotonic_s < self._next_at:
+        if not len(self._hints) or self._under_way or self._step.now.monotonic_s < self._job.rests_until_s:
             return
         target = self._target()
         if target is not None and not self._preread.is_waiting and self._job.takes_turn():
@@ -93,14 +92,14 @@ class HintDelivery(Scheduled):
                 break
             size += self._deliver(hint)
         self._job.charge(len(hints), size)
-        self._next_at = max(self._next_at, self._step.now.monotonic_s + size / self._bytes_per_s)
+        self._job.rest(size / self._bytes_per_s)
 
     def ended(self, hint: Hint, is_taken: bool) -> None:
         """Handle the end of one delivery."""
         self._under_way -= 1
         if not is_taken:
             self._hints.postpone(hint)  # a full disk may take the removals behind it
-            self._next_at = self._step.now.monotonic_s + RETRY_S
+            self._job.rest(RETRY_S)
             return
         self._local.hint_delivered(hint)
         if self._hints.delivered(hint):
@@ -168,7 +167,7 @@ class HintDelivery(Scheduled):
             try:
                 self._local.keep_for(key, homes, Entry.from_bytes(hint.entry), hint.is_unsent)
             except InsufficientStorage:
-                self._next_at = self._step.now.monotonic_s + RETRY_S
+                self._job.rest(RETRY_S)
                 return
         self._local.hint_delivered(hint)
         self._hints.delivered(hint)
