@@ -241,6 +241,7 @@ async def test_allow_incomplete_leaves_the_live_buckets_of_other_data_centers_in
         done = await in_eu(*restore, "--allow-incomplete", "--json")
         assert (done.code, done.json["written"]) == (0, len(KEYS)), done
         assert "us answers only through NATS, so it counts as down" in done.err
+        assert "applications in us are not stopped" in done.err
         assert (await in_eu("repair", "--between", "eu", "us")).code == 0
         await assert_served_everywhere(cluster)
 

@@ -261,6 +261,8 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> tuple[l
         raise NoNodeReachable("; ".join([*problems.values(), *advice]))
     for problem in problems.values():
         complain(f"{problem}; restoring without it")
+    if serving := ", ".join(name for name in distant if name in problems):
+        complain(f"applications in {serving} are not stopped: a key that they delete before it arrives can come back")
     return available, {name: nodes for name, nodes in distant.items() if name not in problems}
 
 
