@@ -181,12 +181,25 @@ class Round:
                 if not (is_new and report.is_whole):
                     self._lose(source.until_ms, f"{node} may not have published all its writes")
                 source.chain, source.subjects = report.chain, {}
-            source.runs = dict([*report.runs.items()][-1:])
             source.heard_ms, source.silent_ms, source.is_absent = self._now_ms, 0, False
-            peers = {name: report.replicated_ms.get(name, 0) for name in ledger.memberships if name != datacenter}
-            archived = [at_ms for name, at_ms in peers.items() if ledger.datacenter in (None, name)]
-            source.replicated_ms = max(source.replicated_ms, min(archived, default=report.now_ms))
-            source.has_backlog = any(at_ms < report.now_ms - RESOLUTION_MS for at_ms in peers.values())
+            self._follow_replication(source, report)
+
+    def _follow_replication(self, source: Source, report: Report) -> None:
+        """Note how far the writes of a node have been replicated.
+
+        A process dates the backlog that it finds on its disk by its own start. So a lag that reaches back to when the
+        process was first heard may be any longer.
+        """
+        ledger, runs = self._ledger, dict([*report.runs.items()][-1:])
+        if runs.keys() != source.runs.keys():
+            source.met_ms = report.now_ms
+        source.runs = runs
+        peers = {name: report.replicated_ms.get(name, 0) for name in ledger.memberships if name != source.datacenter}
+        archived = [at_ms for name, at_ms in peers.items() if ledger.datacenter in (None, name)]
+        replicated_ms = min(archived, default=report.now_ms)
+        if replicated_ms == report.now_ms or replicated_ms > source.met_ms + RESOLUTION_MS:
+            source.replicated_ms = max(source.replicated_ms, replicated_ms)
+        source.has_backlog = any(at_ms < report.now_ms - RESOLUTION_MS for at_ms in peers.values())
 
     def _follow_buckets(self) -> None:
         ledger, reports = self._ledger, self.reports.values()

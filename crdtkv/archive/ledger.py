@@ -76,6 +76,8 @@ class Source(BaseModel):
     chain: int = 0
     #: The process that reported last, if the node names it, and how many reports it has made.
     runs: dict[str, int] = {}
+    #: The time of the first of them that the archiver has heard.
+    met_ms: int = 0
     subjects: dict[str, Received] = {}
 
 

@@ -167,6 +167,22 @@ def test_the_backup_of_one_data_center_is_replayed_from_what_it_had_not_received
     assert world.base.from_ms == pytest.approx(cut_ms, abs=100)
 
 
+def test_a_restart_does_not_make_a_backlog_look_replicated():
+    world = ArchivedWorld("eu")
+    world.is_cut, cut_ms = True, world.now_ms
+    world.put("k", at="us-1")
+    world.settle(10)
+    world.rounds()
+    world.crash("us-1")
+    world.start("us-1")
+    world.rounds(10)
+    assert cut_ms - 1000 < world.ledger.replicated_ms["us"] <= cut_ms
+    world.is_cut = False
+    world.settle(30)
+    world.rounds()
+    assert world.ledger.replicated_ms["us"] > world.now_ms - 3000
+
+
 def test_the_backup_of_one_data_center_needs_no_segment_that_had_been_replicated():
     world = ArchivedWorld("eu")
     world.settle(20)
