@@ -147,11 +147,20 @@ class Manifest(_Part):
     def as_base(self, ledger: Ledger) -> Base | None:
         """Describe it for an archive; None unless it is complete, of the same cluster, and has all its buckets."""
         began_ms, holder = self.period_ms[0], ledger.datacenter
-        has_buckets = holder in self.complete_datacenters if holder else not self.omitted_buckets
+        has_buckets = holder in self.complete_datacenters if holder else self._has_all_buckets(ledger)
         is_own = self.cluster == ledger.cluster and ledger.may_follow(self.identity, began_ms)
         if is_own and self.is_complete and has_buckets and began_ms not in ledger.misdated_ms:
             return base_of(ledger, self.name, self.period_ms, self.complete_datacenters, self.replicated_ms)
         return None
+
+    def _has_all_buckets(self, ledger: Ledger) -> bool:
+        """Return whether it omits no bucket. Its nodes may not have heard of one that only other data centers store."""
+        known = {name: bucket.options.datacenters for name, bucket in self.buckets.items()}
+        for name, state in ledger.buckets_at(0, self.period_ms[0]).items():
+            placed = state.options["datacenters"] if state.options else None
+            if placed and {*placed}.isdisjoint(self.complete_datacenters) and {*placed} != {*(known.get(name) or ())}:
+                return False
+        return not self.omitted_buckets
 
     def to_json(self) -> bytes:
         """Return the stored form."""

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from crdtkv.archive.identity import Identity
-from crdtkv.archive.ledger import Ledger, Series, Source
+from crdtkv.archive.ledger import BucketState, Ledger, Series, Source
 from crdtkv.backup.archive_objects import Archive
 from crdtkv.backup.archive_writer import ArchiveWriter
 from crdtkv.backup.backup_files import backup_in
@@ -308,3 +308,21 @@ async def test_a_backup_of_one_data_center_is_replayed_from_the_last_replication
         (cluster.root / "archives/main.eu.json.gz").write_bytes(b"x")
     await cluster.upload("one")
     assert cluster.repository.manifest("one").as_base(ledger).from_ms == (900 if is_damaged else 5000)
+
+
+@pytest.mark.parametrize(
+    ("name", "placed", "is_earlier", "is_base"),
+    [
+        ("new", ["us"], True, False),
+        ("default", ["us"], True, False),  # dropped, and created again
+        ("new", ["us"], False, True),
+        ("new", None, True, True),
+    ],
+)
+async def test_a_backup_that_had_not_heard_of_a_bucket_elsewhere_is_no_base(cluster, name, placed, is_earlier, is_base):
+    manifest = (await cluster.upload("one")).manifest
+    manifest = manifest.model_copy(update={"buckets": {"default": manifest.buckets["default"]}})
+    at_ms = manifest.period_ms[0] + (-1 if is_earlier else 1)
+    state = BucketState(at_ms, 1, values_of(BucketConfig(datacenters=placed)), True, True)
+    ledger = Ledger(cluster="main", identity=Identity.of([TOPOLOGY]), buckets={name: [state]})
+    assert (manifest.as_base(ledger) is not None) == is_base
