@@ -34,7 +34,7 @@ SCENES = 8
 
 class Story:
     def __init__(self, seed, machine):
-        self.machine, self.random = machine, Random(f"story {seed}")
+        self.seed, self.machine, self.random = seed, machine, Random(f"story {seed}")
         self.oracle, self.sites = Oracle(machine), Sites(machine)
         datacenters, nodes = self.random.choice(SHAPES)
         self.shape = Shape(datacenters=datacenters, nodes=nodes, partitions=self.random.choice((1, 2)))
@@ -57,7 +57,8 @@ class Story:
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
         kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots, self.lost_object]
         kinds = [self.backup, *random.sample(kinds, 4)]
-        kinds += [self.separate_networks] * (self.shape.datacenters - 1)
+        if self.seed % 3 == 0:  # as often as each of the others
+            kinds += [self.separate_networks] * (self.shape.datacenters - 1)
         with oracle.watching_backups():
             oracle.site = self._started(REAL)
             self.applications = oracle.applications = Applications(self.machine, oracle.model, random, self.site.config)
@@ -243,6 +244,7 @@ class Story:
         has_backlog = self.is_archived and not is_alone and self.random.random() < 0.4
         if has_backlog:
             site.nats.cut("us", "eu", is_cut=True)
+            self.applications.write(next(key for key in self.applications.keys if key.bucket == "locks"))  # of `eu`
             self._work()
             self._hold()
             self.machine.sleep(ARCHIVED_S + 1)
