@@ -53,11 +53,13 @@ def replacing(path: Path, mode: int | None = None) -> Iterator[TextIO]:
 
 def copy_durably(content: IO[bytes], file: IO[bytes]) -> None:
     """Copy the rest of `content` into a file, and sync each part."""
-    size = SYNC_EVERY_BYTES
-    while size == SYNC_EVERY_BYTES:
-        size = file.write(content.read(SYNC_EVERY_BYTES))
+    part = content.read(SYNC_EVERY_BYTES)
+    while True:
+        file.write(part)
         file.flush()
         os.fsync(file.fileno())
+        if not (part := content.read(SYNC_EVERY_BYTES)):
+            return
 
 
 def sync_directory(directory: Path) -> None:
