@@ -30,6 +30,7 @@ from typing import Any
 
 from crdtkv.errors import InvalidRequest, StorageError
 from crdtkv.ids import check_name
+from crdtkv.node.kernel.pace import SHARE
 from crdtkv.storage.files import make_private_directory, write_whole
 
 ACTIONS = ("stage", "read", "release", "succeeded")
@@ -39,6 +40,8 @@ UNUSED_FOR_S = 3600.0
 STAGED_MAX = 4
 #: A `stage` request begins no further checksum after this long.
 HASHING_S = 1.0
+#: Beside clients, a pause follows each chunk that is hashed. It is bounded, so that a slow disk answers in time.
+PAUSE_MAX_S = 0.01
 
 _DESCRIPTION = "upload.json"
 _PART = re.compile(r"([\w-]{1,64})/(\w[\w.-]{0,99})/([0-9]{1,15})", re.ASCII)
@@ -50,7 +53,14 @@ class Uploads:
     `checkpoint` makes one in a new directory, and describes it. `now_s` returns the agreed time.
     """
 
-    def __init__(self, data: Path, checkpoint: Callable[[Path], dict[str, Any]], now_s: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        data: Path,
+        checkpoint: Callable[[Path], dict[str, Any]],
+        now_s: Callable[[], float],
+        has_clients: Callable[[], bool] = bool,
+    ) -> None:
+        self._has_clients = has_clients
         self._now_s = now_s
         self._directory = data / "uploads"
         self._checksums_file = self._directory / "checksums.json"
@@ -109,14 +119,23 @@ class Uploads:
                     deadline_s = time.monotonic() + HASHING_S
                 elif time.monotonic() >= deadline_s:
                     return {**about, "hashed_bytes": hashed_bytes}
-                with path.open("rb") as file:
-                    self._checksums[identity] = hashlib.file_digest(file, "sha256").hexdigest()
+                self._checksums[identity] = self._checksum(path)
             checksums[identity] = self._checksums[identity]
             hashed_bytes += found.st_size
             files.append({"name": path.name, "bytes": found.st_size, "sha256": checksums[identity]})
         self._checksums = checksums
         write_whole(self._checksums_file, json.dumps(checksums))
         return {**about, "files": files}
+
+    def _checksum(self, path: Path) -> str:
+        digest, began_s = hashlib.sha256(), time.monotonic()
+        with path.open("rb") as file:
+            while chunk := file.read(CHUNK_BYTES):
+                digest.update(chunk)
+                if self._has_clients():
+                    time.sleep(min((time.monotonic() - began_s) * (1 / SHARE - 1), PAUSE_MAX_S))
+                began_s = time.monotonic()
+        return digest.hexdigest()
 
     def _begin(self, place: Path) -> dict[str, Any]:
         for old in (place, *self._staged()[STAGED_MAX - 1 :]):

@@ -53,14 +53,21 @@ def made_at_s_in(about: dict[str, Any]) -> float:
 class Backups:
     """The backups of one node. `correction_ms` returns what its agreed time adds to its clock."""
 
-    def __init__(self, data: Path, store: RocksStore, owner: Owner, correction_ms: Callable[[], int] = int) -> None:
+    def __init__(
+        self,
+        data: Path,
+        store: RocksStore,
+        owner: Owner,
+        correction_ms: Callable[[], int] = int,
+        has_clients: Callable[[], bool] = bool,
+    ) -> None:
         self._correction_ms = correction_ms
         self._directory = data / "backups"
         self._store = store
         self._owner = owner
         self._one_at_a_time = asyncio.Lock()
         self._working: asyncio.Future[Any] | None = None
-        self._uploads = Uploads(data, self._lend, self._now_s)
+        self._uploads = Uploads(data, self._lend, self._now_s, has_clients)
         #: By the name of a lent checkpoint, the oldest first: whether its command is still connected.
         self._borrowers: dict[str, Callable[[], bool]] = {}
 

@@ -181,7 +181,11 @@ class NodeServer:
         """Build the core, and what feeds it and carries out its effects."""
         on_stop, store = self._on_stop, self._disk.store
         self._backups = backups = Backups(
-            self._data, store, owner, lambda: self.core.parts.kernel.step.time.correction_ms
+            self._data,
+            store,
+            owner,
+            lambda: self.core.parts.kernel.step.time.correction_ms,
+            lambda: self.core.parts.kernel.step.pace.has_clients,
         )
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)

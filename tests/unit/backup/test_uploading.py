@@ -1,6 +1,7 @@
 """Uploads from the real stores of three nodes into a directory, without processes or links."""
 
 import asyncio
+import hashlib
 import json
 import os
 import shutil
@@ -326,3 +327,18 @@ async def test_a_backup_that_had_not_heard_of_a_bucket_elsewhere_is_no_base(clus
     state = BucketState(at_ms, 1, values_of(BucketConfig(datacenters=placed)), True, True)
     ledger = Ledger(cluster="main", identity=Identity.of([TOPOLOGY]), buckets={name: [state]})
     assert (manifest.as_base(ledger) is not None) == is_base
+
+
+@pytest.mark.parametrize("has_clients", [False, True])
+def test_checksums_pause_only_beside_clients(tmp_path, monkeypatch, has_clients):
+    content, pauses = os.urandom(5 * backup_uploads.CHUNK_BYTES // 2), []
+
+    def checkpoint(place):
+        place.mkdir()
+        (place / "1.blob").write_bytes(content)
+        return {}
+
+    monkeypatch.setattr(time, "sleep", pauses.append)
+    [file] = json.loads(Uploads(tmp_path, checkpoint, time.time, lambda: has_clients).carry_out("stage", "a"))["files"]
+    assert file["sha256"] == hashlib.sha256(content).hexdigest()
+    assert [0 < pause_s <= backup_uploads.PAUSE_MAX_S for pause_s in pauses] == [True] * 3 * has_clients
