@@ -10,10 +10,13 @@ writes. Deleting a row changes nothing.
 from bisect import bisect_left, bisect_right
 from typing import Final, NamedTuple
 
+from crdtkv.ids import MAX_KEY_BYTES
 from crdtkv.storage.store import Store
 
 #: One more run replaces the one that has been unused longest.
 RUNS_MAX: Final = 1024
+#: A request may have bounds of any length, but no row is this long.
+BOUND_BYTES_MAX: Final = 2 * MAX_KEY_BYTES
 
 
 class Run(NamedTuple):
@@ -79,7 +82,7 @@ class EndedRuns:
 
     def _remember(self, start: bytes, stop: bytes, end: bytes, passed: int) -> None:
         first, last = self._touching(start, stop)
-        if first == last and not passed:
+        if (first == last and not passed) or max(len(start), len(stop)) > BOUND_BYTES_MAX:
             return
         for run in self._runs[first:last]:
             start, stop, end = min(start, run.start), max(stop, run.stop), max(end, run.end)

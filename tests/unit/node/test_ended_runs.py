@@ -69,3 +69,10 @@ def test_a_queue_reads_its_finished_jobs_once(prefixes, reverse):
             index.put(job, DELETED)
             index.first(job + b"x", job + b"y")
     assert index.passed <= len(index.rows)
+
+
+def test_an_overlong_bound_is_not_kept():
+    index = Index(MemoryStore())
+    index.put(b"b", DELETED)
+    assert [index.first(b"a" * 10_000, b"c") for _ in range(2)] == [None, None]
+    assert index.passed == 2
