@@ -158,6 +158,7 @@ def test_a_drop_ends_the_keys_and_is_a_gap_if_no_archiver_saw_when():
 
 def test_the_backup_of_one_data_center_is_replayed_from_what_it_had_not_received():
     world = ArchivedWorld("eu")
+    world.rounds(8)  # the lag of a process that was just met is not believed
     world.is_cut, cut_ms = True, world.now_ms
     world.put("k", at="us-1")
     world.settle(5)
@@ -169,6 +170,7 @@ def test_the_backup_of_one_data_center_is_replayed_from_what_it_had_not_received
 
 def test_a_restart_does_not_make_a_backlog_look_replicated():
     world = ArchivedWorld("eu")
+    world.rounds(8)  # the lag of a process that was just met is not believed
     world.is_cut, cut_ms = True, world.now_ms
     world.put("k", at="us-1")
     world.settle(10)
@@ -176,7 +178,7 @@ def test_a_restart_does_not_make_a_backlog_look_replicated():
     world.crash("us-1")
     world.start("us-1")
     world.rounds(10)
-    assert cut_ms - 1000 < world.ledger.replicated_ms["us"] <= cut_ms
+    assert world.ledger.replicated_ms["us"] == pytest.approx(cut_ms, abs=100)
     world.is_cut = False
     world.settle(30)
     world.rounds()

@@ -31,7 +31,7 @@ class History:
         for hour in range(1, 6):
             self.ledger.format = first_format if hour < 3 else 2
             self.begin(hour)
-            self.ledger.buckets["b"].append(BucketState(ms(hour), 0, {"ttl_s": hour}, True, True))
+            self.ledger.buckets["b"].append(BucketState(ms(hour), 0, {"ttl_s": hour, "datacenters": None}, True, True))
             self.ledger.delays.append(Gap(ms(hour), ms(hour) + 1, "late"))
             self.ledger.rollbacks.append(Rollback(ms(hour), ms(hour) + 1, "eu", {"eu": 3}))
             for at_ms in TIMES[3 * hour - 3 : 3 * hour]:

@@ -4,6 +4,7 @@ import ast
 import asyncio
 import subprocess
 import sys
+import time
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -77,17 +78,20 @@ async def test_feeds_merge_in_the_order_of_time(sides):
     assert await recipes.latest(eu, "ada") == await recipes.latest(us, "ada") == [2, 1, 0]
 
 
-async def test_workers_share_the_jobs_and_repeat_one_that_failed(sides, impatient):
+async def test_workers_share_the_jobs_and_repeat_one_that_failed_a_minute_later(sides, impatient, monkeypatch):
     eu, _, _ = sides
     jobs, done = eu.bucket("locks"), asyncio.Queue()
     for job in range(5):
         await recipes.enqueue(jobs, job)
     with pytest.raises(crdtkv.CrdtkvError):
         await recipes.enqueue(impatient.bucket("locks"), 5)
-    with pytest.raises(ZeroDivisionError):
-        await recipes.drain(jobs, lambda job: job / 0)
-    await asyncio.gather(*(recipes.drain(jobs, done.put) for _ in range(3)))
-    assert sorted(done.get_nowait() for _ in range(done.qsize())) == [*range(5)]
+    await asyncio.gather(*(recipes.drain(jobs, lambda job: done.put(12 // job)) for _ in range(3)))
+    await recipes.drain(jobs, done.put)
+    assert sorted(done.get_nowait() for _ in range(done.qsize())) == [3, 4, 6, 12]
+    later = SimpleNamespace(time_ns=lambda: time.time_ns() + 60 * 10**9)
+    monkeypatch.setitem(recipes.drain.__globals__, "time", later)
+    await recipes.drain(jobs, done.put)
+    assert [done.get_nowait() for _ in range(done.qsize())] == [0]
 
 
 async def test_old_code_merges_siblings_without_losing_a_new_field(sides):
