@@ -7,6 +7,7 @@ documents, which name every disk. The file holds a fingerprint of all that, and 
 The file is only a shortcut. If it is missing, damaged or cannot be written, a restore sends everything.
 
 An empty file beside it says that the cluster had older data (`leftovers`), which the next attempt may no longer see.
+Another says that the restore followed one in a distant data center, which it cannot see once it has served the buckets.
 """
 
 import contextlib
@@ -48,6 +49,8 @@ class RestoreProgress:
         self._has_failed = False
         self._marker = self._path.with_suffix(".older")
         self.has_met_older_data = os.path.exists(self._marker)
+        self._later_marker = self._path.with_suffix(".later")
+        self.is_later_run = os.path.exists(self._later_marker)
 
     def begin(self, topologies: Iterable[Topology], placements: object) -> bytes:
         """Return the storage key from which to restore into the data centers with these documents."""
@@ -97,19 +100,33 @@ class RestoreProgress:
         """Remember that the cluster had an earlier version of a key."""
         if not self.has_met_older_data:
             self.has_met_older_data = True
-            with contextlib.suppress(OSError):
-                self._marker.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-                self._marker.touch()
+            _touch(self._marker)
 
     def forget_older_data(self) -> None:
         """Note that the user has been told."""
         with contextlib.suppress(OSError):
             self._marker.unlink()
 
+    def note_later_run(self) -> None:
+        """Remember that another data center has had its turn."""
+        self.is_later_run = True
+        _touch(self._later_marker)
+
+    def forget_later_run(self) -> None:
+        """Note that the command has come to its end."""
+        with contextlib.suppress(OSError):
+            self._later_marker.unlink()
+
     def finish(self) -> None:
         """Forget the progress: the next restore sends everything."""
         with contextlib.suppress(OSError):
             self._path.unlink()
+
+
+def _touch(marker: Path) -> None:
+    with contextlib.suppress(OSError):
+        marker.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        marker.touch()
 
 
 def fingerprint(document: object) -> str:

@@ -31,6 +31,7 @@ from crdtkv.admin.node_status import NodeStatus, parsed
 from crdtkv.backup.later_writes import BucketsSince, Compared, are_unrelated, compare_in, has_ended
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import change_restores, level_for
+from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restored_rights import granted_in
 from crdtkv.backup.restoring import KEYS_AT_ONCE, PAGES_AT_ONCE, RESTORE_S
 from crdtkv.client.client import Client
@@ -94,6 +95,7 @@ class DistantRestore:
         placements: Placements,
         since: BucketsSince,
         merges_all: bool,
+        noted: RestoreProgress,
         clients: Clients,
     ) -> Read:
         """Take the second and third step; return what reads the entries that this run restores.
@@ -110,8 +112,11 @@ class DistantRestore:
         def read(start: bytes) -> Iterable[tuple[bytes, Entry]]:
             return backup.read(wanted if skipped else selected, prefix, start, with_tombstones=True) if wanted else ()
 
+        shared = self._shared(placements, clients)
+        if any(self._turn_elsewhere(name, placements, self._at_first, clients) for name in shared):
+            noted.note_later_run()
         await self.compare(clients)
-        if lacking := await self._lacking(read, placements, since, merges_all, clients):
+        if lacking := await self._lacking(read, placements, since, merges_all, noted.is_later_run, clients):
             await self._stop_serving(lacking, placements, backup, clients)
             await self.compare(clients)
         return read
@@ -165,13 +170,12 @@ class DistantRestore:
         placements: Placements,
         since: BucketsSince,
         merges_all: bool,
+        is_later: bool,
         clients: Clients,
     ) -> set[str]:
         """Return the buckets with a distant holder in which a restore of the entries from `read` would change keys."""
-        shared = {name for name in self._buckets if self._holders(name, placements)}
-        unchanged = {name for name in shared if any(map(placements[name].includes, clients))}
-        candidates = {*unchanged}
-        is_later = any(self._turn_elsewhere(name, placements, self._at_first, clients) for name in candidates)
+        candidates = self._shared(placements, clients)
+        unchanged = {*candidates}
         rewritten: dict[str, set[bytes]] = {name: set() for name in candidates}
 
         def entries() -> Iterator[tuple[bytes, Entry]]:
@@ -234,6 +238,11 @@ class DistantRestore:
             await asyncio.sleep(LOOK_EVERY_S)
             statuses = await ask_everybody(self._config)
             self._check_turn(buckets, placements, statuses, clients)  # a run there may have begun at the same time
+
+    def _shared(self, placements: Placements, clients: Clients) -> set[str]:
+        """Return the buckets of this run that are stored both here and in a distant data center."""
+        distant = [name for name in self._buckets if self._holders(name, placements)]
+        return {name for name in distant if any(map(placements[name].includes, clients))}
 
     def _holders(self, bucket: str, placements: Placements) -> list[str]:
         return [*filter(placements[bucket].includes, self._distant)] if bucket in placements else []

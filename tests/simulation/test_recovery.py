@@ -11,6 +11,7 @@ from crdtkv.archive.identity import Identity
 from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, timelines, undeleting
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.needed_keys import NeededKeys
+from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.selection import Selection
 from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.server.backups import Backups
@@ -112,6 +113,14 @@ def test_commands_produce_the_data_of_the_model(seed):
     verdict = run_story(seed)
     assert verdict.failure is None, str(verdict)
     assert sum(count for name, count in verdict.counts.items() if "checked" in name) > 50
+
+
+@pytest.mark.long
+def test_a_later_run_that_is_interrupted_at_its_end_stays_a_later_run():
+    with replaced(RestoreProgress, "note_later_run", lambda self: setattr(self, "is_later_run", True)):
+        assert run_story(1009001715).invariant == "progress"
+    verdict = run_story(1009001715)
+    assert verdict.failure is None, str(verdict)
 
 
 @pytest.mark.long

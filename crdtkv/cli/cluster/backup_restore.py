@@ -91,8 +91,7 @@ def restore(
     If only NATS connects the data centers, run the command in each of them in turn: it exits with 1 while another one
     waits for that. With --allow-incomplete, the others count as down.
     """
-    cluster, selected, began = load(config), bucket or [], time.monotonic()
-    refuses = not (online or prefix)
+    cluster, selected, began, refuses = load(config), bucket or [], time.monotonic(), not (online or prefix)
     datacenters, distant = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
     others = DistantRestore(cluster, distant, complain)
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
@@ -118,13 +117,13 @@ def restore(
         )
         placements = with_live_buckets(cluster, datacenters[0]).placements
         read: Read = partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True)
+        noted = _progress_of(backup, [sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])], restart)
         if distant:
             read = _run(
                 cluster,
                 datacenters,
-                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge),
+                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge, noted),
             )
-        noted = _progress_of(backup, [sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])], restart)
         listed = ListedKeys(state_directory(), cluster, ["restore", sorted(selected), prefix], complain)
         listed.repeat()
         sets_aside, doubts = partial(_set_aside, listed.add), partial(_doubt, listed.add)
@@ -162,6 +161,7 @@ def restore(
         _note_outdated(outdated, _run(cluster, datacenters, find_outdated))  # collection has gone on meanwhile
     _report(json_output, time.monotonic() - began, tally, set_aside, outdated)
     listed.forget()
+    noted.forget_later_run()
     if not is_done:
         raise typer.Exit(EXIT_NO)
 
