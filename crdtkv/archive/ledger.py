@@ -76,7 +76,7 @@ class Source(BaseModel):
     chain: int = 0
     #: The process that reported last, if the node names it, and how many reports it has made.
     runs: dict[str, int] = {}
-    #: The time of the first of them that the archiver has heard.
+    #: When the archiver first had a report of that process; 0 if the node names none.
     met_ms: int = 0
     subjects: dict[str, Received] = {}
 

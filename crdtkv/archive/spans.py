@@ -44,8 +44,12 @@ def base_of(
 
 
 def replication_in(ledgers: Iterable[Ledger]) -> dict[str, dict[str, int]]:
-    """Return the `replicated_ms` of each ledger, by the name of its last series."""
-    return {ledger.series[-1].name: ledger.replicated_ms for ledger in ledgers if ledger.series}
+    """Return the `replicated_ms` of each ledger, by the name of its last series.
+
+    A ledger is left out if a node or the archiver is of release 0.5.0, since a restart may then have hidden a backlog.
+    """
+    reliable = [one for one in ledgers if one.series and all(source.met_ms for source in one.sources.values())]
+    return {ledger.series[-1].name: ledger.replicated_ms for ledger in reliable}
 
 
 def is_current(ledger: Ledger, base: Base, floor_ms: int) -> bool:

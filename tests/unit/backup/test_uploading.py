@@ -297,18 +297,18 @@ async def test_checksums_show_their_progress_and_a_list_of_backups_holds_no_file
         repository.filled_in(outline)
 
 
-@pytest.mark.parametrize("is_damaged", [False, True])
-async def test_a_backup_of_one_data_center_is_replayed_from_the_last_replication(cluster, is_damaged):
+@pytest.mark.parametrize(("is_damaged", "met_ms", "from_ms"), [(False, 1, 5000), (True, 1, 900), (False, 0, 900)])
+async def test_a_backup_of_one_data_center_is_replayed_from_the_last_replication(cluster, is_damaged, met_ms, from_ms):
     times = dict.fromkeys(("began_ms", "first_ms", "last_ms"), 1000)
     ledger = Ledger(cluster="main", datacenter="eu", run="a", memberships={"eu": 0, "us": 0})
     ledger.series = [Series(number=1, run="a", replicated_ms={"eu": 900, "us": 900}, **times)]
-    ledger.sources = {"us-1": Source(datacenter="us", until_ms=0, heard_ms=0, replicated_ms=5000)}
+    ledger.sources = {"us-1": Source(datacenter="us", until_ms=0, heard_ms=0, replicated_ms=5000, met_ms=met_ms)}
     ledger.identify(Identity.of([TOPOLOGY]), 0)
     ArchiveWriter(Archive(cluster.repository.destination, "main.eu")).append(ledger, [])
     if is_damaged:
         (cluster.root / "archives/main.eu.json.gz").write_bytes(b"x")
     await cluster.upload("one")
-    assert cluster.repository.manifest("one").as_base(ledger).from_ms == (900 if is_damaged else 5000)
+    assert cluster.repository.manifest("one").as_base(ledger).from_ms == from_ms
 
 
 @pytest.mark.parametrize(
