@@ -48,11 +48,21 @@ class Recoverable(NamedTuple):
         exact_ms, began_ms = replay_from_ms(self.ledger, self.base), self.base.began_ms
         if self.spans:
             return exact_ms
+        backlog_ms = min(began_ms, self.base.from_ms or self.ledger.series[0].began_ms) - RESOLUTION_MS
         left_ms = [fork.end_ms for fork in forks_in(self.ledger) if fork.end_ms <= began_ms]
         if self.archive.name != self.ledger.name:  # a surviving stream has given it the last writes of a lost cluster
-            left_ms.append(began_ms - RESOLUTION_MS)
-        early_ms = max([began_ms - SKEW_MS, *left_ms])
+            left_ms.append(backlog_ms)
+        early_ms = max([min(began_ms - SKEW_MS, backlog_ms), *left_ms])
         return min(exact_ms, early_ms) if is_current(self.ledger, self.base, 0) else early_ms
+
+    def unsafe_before_ms(self, horizon_ms: int) -> int:
+        """Return the time before which a change could revive a key, in a bucket with this horizon in the backup.
+
+        That takes a delete which the archive has missed, and whose tombstone was collected. Otherwise, return 0.
+        """
+        gaps_ms = [gap.from_ms for gap in self.ledger.losses if gap.until_ms > self.from_ms]
+        horizon_ms = min(horizon_ms, self.base.began_ms - SKEW_MS)
+        return horizon_ms if horizon_ms > max(self.from_ms, min([self.ledger.last_ms, *gaps_ms])) else 0
 
     def buckets_at(self, at_ms: int) -> dict[str, BucketState]:
         """Return the buckets at a time."""

@@ -117,16 +117,17 @@ def replayed(
         ConfigError: there is no `skip`, and such a delta is too old for its basis to have been on its way.
     """
     data = Replayed(*backup)
-    is_outdated = source.ledger.last_ms < source.base.began_ms  # the backup has the later options
-    data.at_ms, data.states = at_ms, {} if is_outdated else source.buckets_at(at_ms)
+    data.at_ms, data.states = at_ms, _states_at(backup, source, at_ms)
     generations, over_at = data.generations, from_wall_ms(at_ms - RESOLUTION_MS)
     wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
     skip = skip and cache(skip)  # each pass meets the same damage
+    unsafe_ms = _unsafe_times(backup, source, wanted, tell)
 
     def changes() -> Generator[tuple[Archived, int], None, None]:
         for sent_ms, payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
             for one in entries_in(payload, wanted):
-                if one.identity.split(b"\0", 2)[2].startswith(prefix) and not _leaves_no_trace(one, at_ms):
+                bucket, _, key = one.identity.split(b"\0", 2)
+                if key.startswith(prefix) and sent_ms >= unsafe_ms[bucket] and not _leaves_no_trace(one, at_ms):
                     yield one, sent_ms
 
     def merge(store: ScratchRows, some: Iterable[tuple[Archived, int]]) -> None:
@@ -155,6 +156,31 @@ def replayed(
             held(needed.keep)
             merge(data.changes, (change for change in changes() if change[0].identity in needed))
         yield data
+
+
+def _states_at(backup: Backup, source: Recoverable, at_ms: int) -> dict[str, BucketState]:
+    """Return the archived buckets. A backup after the archive has the later options, of those that it has heard of."""
+    states = source.buckets_at(at_ms)
+    if source.ledger.last_ms >= source.base.began_ms:
+        return states
+    first_unknown = backup.generations
+    first_unknown |= {name: first_unknown.get(name, 0) + 1 for name in backup.buckets}
+    created = {name: one for name, one in states.items() if one.is_managed and one.options is not None}
+    return {name: one for name, one in created.items() if one.generation >= first_unknown.get(name, 0)}
+
+
+def _unsafe_times(
+    backup: Backup, source: Recoverable, buckets: Iterable[bytes], tell: Callable[[str], None]
+) -> dict[bytes, int]:
+    """Return for each bucket the time before which its changes are left out, and `tell` of any."""
+    times_ms = {name: source.unsafe_before_ms(backup.horizon_ms(name.decode())) for name in buckets}
+    for name, at_ms in times_ms.items():
+        if at_ms:
+            tell(
+                f"bucket {name.decode()}: archived changes from before {shown_time(at_ms)} could bring back deleted "
+                "keys, and are left out. The backup has them, unless replication was still catching up"
+            )
+    return times_ms
 
 
 class _MostlyOver(Exception):

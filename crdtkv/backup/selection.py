@@ -12,6 +12,7 @@ from typing import NamedTuple
 from crdtkv.archive.accounting import SKEW_MS
 from crdtkv.archive.forks import branch_of
 from crdtkv.archive.identity import Identity
+from crdtkv.archive.ledger import Ledger
 from crdtkv.backup.archive_objects import ledgers_at
 from crdtkv.backup.emptied import emptied_in
 from crdtkv.backup.manifest import Manifest
@@ -90,10 +91,12 @@ class Selection:
         """Return the data at a time (None: the latest), from the result of `backups_for`."""
         found = recoverable_at(self._repository.destination, backups)
         if at_ms is None and found and not self._purpose.only_checks:
-            if newer := self._after(found, backups):
+            ledger, newer = max((one.ledger for one in found), key=lambda one: one.last_ms), self._after(found, backups)
+            if newer and not _may_lack_backlog(newer, ledger):
                 self._note(f"backup {newer.name} is later than the end of the archive, so it is the latest data")
+                self._warn_of_unreplicated(newer, ledger)
                 return Selected(newer)
-            found = with_last_backups(found)
+            found = with_last_backups(_based_on(newer, found) if newer else found)
         if at_ms is None and found:
             found = self._before_forks(found)
         source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)
@@ -103,7 +106,10 @@ class Selection:
             if self._purpose.rebuilds:  # the writes since the nodes' last reports
                 chosen_ms = max(chosen_ms, min(chosen_ms + RESOLUTION_MS, source.ledger.last_ms))
         self._note(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
-        return Selected(next(one for one in backups if one.name == source.base.name), source, chosen_ms)
+        backup = next(one for one in backups if one.name == source.base.name)
+        if source.is_ahead:
+            self._warn_of_unreplicated(backup, source.ledger)
+        return Selected(backup, source, chosen_ms)
 
     def entries_after(
         self, name: str | None, at_ms: int, skip: Skip | None, progress: Callable[[int, int], None] = lambda *_: None
@@ -159,7 +165,7 @@ class Selection:
             )
 
     def _after(self, found: list[Recoverable], backups: list[Manifest]) -> Manifest | None:
-        """Return the newest backup of the buckets, if it has all that the archives have."""
+        """Return the newest backup of the buckets, if it is clearly later than the archives."""
         ledger = max((one.ledger for one in found), key=lambda one: one.last_ms)
         for one in reversed(backups):
             if not one.is_complete or any(name in self._buckets or not self._buckets for name in one.omitted_buckets):
@@ -173,6 +179,14 @@ class Selection:
             is_later = one.period_ms[0] > ledger.last_ms + replication_ms
             return one if is_later and one.period_ms[0] not in ledger.misdated_ms else None
         return None
+
+    def _warn_of_unreplicated(self, backup: Manifest, ledger: Ledger) -> None:
+        """Say what is in neither a backup of some data centers nor an archive that ends before it."""
+        if others := sorted(ledger.memberships.keys() - backup.complete_datacenters):
+            self._note(
+                f"writes made in {', '.join(others)} after {shown_time(ledger.until_ms)} are missing, unless they had "
+                f"been replicated to {', '.join(backup.complete_datacenters)} before the backup"
+            )
 
     def _before_forks(self, found: list[Recoverable]) -> list[Recoverable]:
         """End the changes of each backup at the next rollback. Only the cluster itself has the later ones already."""
@@ -223,6 +237,25 @@ class Selection:
                 f"--allow-incomplete; to give up the later writes, pass --at {shown_time(exact_ms)}"
             )
         self._note(f"the archive goes on to {until} with gaps: see --allow-incomplete")
+
+
+def _may_lack_backlog(backup: Manifest, ledger: Ledger) -> bool:
+    """Return whether a data center that a backup omits had a backlog when the archive ended. It may still have it."""
+    return any(
+        one.has_backlog or one.replicated_ms < one.until_ms - SKEW_MS  # release 0.5.0 records only the times
+        for one in ledger.sources.values()
+        if one.datacenter not in backup.complete_datacenters
+    )
+
+
+def _based_on(backup: Manifest, found: list[Recoverable]) -> list[Recoverable]:
+    """Return what adds the archived backlog to a later backup. Raises `ConfigError` if nothing does."""
+    if based := [one for one in found if one.base.name == backup.name]:
+        return based
+    raise ConfigError(
+        f"backup {backup.name} is later than the end of the archive, but may lack archived writes of other data "
+        f"centers: pass --name {backup.name}, or --name {found[-1].base.name} --at latest"
+    )
 
 
 def _described(backup: Manifest) -> str:

@@ -1,16 +1,18 @@
 """The recovery oracle passes, is deterministic, and finds planted bugs.
 
-A search plays only the scenes that its bug needs. In `make night` it gets no such help.
+A search plays only the scenes that its bug needs. In `make night`, most get no such help.
 """
 
 import time
 
 import pytest
 
+from crdtkv.archive.accounting import Round
 from crdtkv.archive.identity import Identity
 from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, timelines, undeleting
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.needed_keys import NeededKeys
+from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.selection import Selection
 from crdtkv.operations.distant_restore import DistantRestore
@@ -74,6 +76,24 @@ def replay_omits_deletes_that_the_backup_needs():
     return replaced(backup_files.NodeBackup, "has", lambda *_: False)
 
 
+def restart_ends_a_backlog():
+    follow = Round._follow_replication
+
+    def trusting(self, source, report):
+        source.runs, source.met_ms = dict([*report.runs.items()][-1:]), 1
+        follow(self, source, report)
+
+    return replaced(Round, "_follow_replication", trusting)
+
+
+def later_backup_is_taken_to_have_the_backlog():
+    return replaced(selection, "_may_lack_backlog", lambda *_: False)
+
+
+def backlog_is_replayed_across_the_horizon():
+    return replaced(Recoverable, "unsafe_before_ms", lambda *_: 0)
+
+
 def undo_writes_nothing():
     return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
 
@@ -100,11 +120,21 @@ BUGS = {
     latest_omits_the_backlog_of_a_lost_datacenter: (["lost_datacenter"], "restore of a backlog"),
     replay_omits_deletes_that_the_cluster_needs: (["snapshots"], "snapshots, then restore"),
     replay_omits_deletes_that_the_backup_needs: (["night"], ("export", "restore", "undelete", "snapshots")),
+    restart_ends_a_backlog: (["partition"], ("export", "restore", "archive")),
+    later_backup_is_taken_to_have_the_backlog: (["partition"], "restore --at latest"),
+    backlog_is_replayed_across_the_horizon: (["partition"], "restore --at latest"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
     distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
 }
 #: Where the search for a rare bug begins: at the seed that last exposed it.
-FIRST_SEEDS = {distant_datacenter_keeps_serving: 15}
+FIRST_SEEDS = {
+    distant_datacenter_keeps_serving: 15,
+    restart_ends_a_backlog: 6,
+    later_backup_is_taken_to_have_the_backlog: 6,
+    backlog_is_replayed_across_the_horizon: 55,
+}
+#: These take several coincidences, so their scenes are named at night too.
+RAREST = {restart_ends_a_backlog, later_backup_is_taken_to_have_the_backlog, backlog_is_replayed_across_the_horizon}
 
 
 @pytest.mark.long
@@ -132,7 +162,7 @@ def test_a_seed_always_gives_the_same_log():
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.__name__)
 def test_a_planted_bug_is_found(bug):
     scenes, checks = BUGS[bug]
-    scenes = None if IS_NIGHT else scenes
+    scenes = None if IS_NIGHT and bug not in RAREST else scenes
     with bug():
         verdicts = (run_story(FIRST_SEEDS.get(bug, 0) + number, scenes=scenes) for number in range(150))
         found = next(one for one in verdicts if one.invariant.startswith(checks))

@@ -57,8 +57,8 @@ class Story:
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
         kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots, self.lost_object]
         kinds = [self.backup, *random.sample(kinds, 4)]
-        if self.seed % 3 == 0:  # as often as each of the others
-            kinds += [self.separate_networks] * (self.shape.datacenters - 1)
+        if self.shape.datacenters > 1:
+            kinds += ([self.separate_networks], [self.partition], [])[self.seed % 3]  # as often as each of the others
         with oracle.watching_backups():
             oracle.site = self._started(REAL)
             self.applications = oracle.applications = Applications(self.machine, oracle.model, random, self.site.config)
@@ -93,6 +93,10 @@ class Story:
 
     def night(self):
         """Let sessions expire and be collected, then use their keys again."""
+        self._await_collection()
+        self._work()
+
+    def _await_collection(self):
         self._skip(2 * HOUR_S)
         for _ in range(12 * self.shape.datacenters):
             self.applications.busy = [key for key in self.applications.keys if key.bucket == "default"]
@@ -100,7 +104,6 @@ class Story:
             self._skip(305)
         counters = [node.core.stats.counters for node in self.site.nodes.values()]
         self.oracle.counts["nights with collection"] += any(one.get("tombstones_collected") for one in counters)
-        self._work()
 
     def storm(self):
         """Let the faults of a mixed run strike, with a backup among them."""
@@ -116,6 +119,60 @@ class Story:
         self.oracle.run("create", "--wait", 1, interrupt_at_s=self.now_s + self.random.choice((0.03, 5)))
         chaos.heal()
         self.oracle.settle()
+
+    def partition(self):
+        """Back up `eu` while it lacks the writes of `us`, and processes restart. The link may never return."""
+        site, random = self.site, self.random
+        if self.shape.datacenters == 1:
+            return
+        self._catch_up()
+        self.oracle.settle()
+        for ends in (("eu", "us"), ("us", "eu")):
+            site.nats.cut(*ends, is_cut=True)
+        self._work(10)
+        if random.random() < 0.5:  # a restarted node cannot publish its backlog again
+            self._hold()
+            self.machine.sleep(1)
+            site.nats.streams["us"].refuses = True
+        for node in [node for node in site.nodes.values() if random.random() < 0.7]:
+            random.choice((site.stop, site.shut_down))(node)
+            self.machine.sleep(random.uniform(0, 1))
+            site.start(node)
+        if self.archiver and random.random() < 0.3:
+            self.machine.cancel(self.archiver.task)
+            self._keep_archiver()
+        self.machine.sleep(10)
+        self.oracle.must("create", "--dc", "eu")
+        self.machine.sleep(1)
+        self.moments.append(self.now_s)
+        for bucket in random.sample(BUCKETS, 3):
+            self.oracle.export(bucket, *self._source(is_recent=True))
+        site.nats.streams["us"].heal()
+        if self.is_archived and random.random() < 0.7:
+            self._outlive_archiver()
+        else:
+            site.nats.heal()
+            self.oracle.settle()
+
+    def _outlive_archiver(self):
+        """Lose the archiver during a partition, and the cluster after a later backup of `eu`."""
+        self._hold()
+        self.machine.sleep(ARCHIVED_S + 1)
+        self.machine.cancel(self.archiver.task)
+        self._skip(self.random.choice((0, 300, 6 * HOUR_S)))
+        if self.random.random() < 0.4:  # the link returns, and archived keys end and are collected
+            self.site.nats.heal()
+            for key in self.applications.keys:
+                self.applications.write(key, deletes=True)
+            self._await_collection()
+            self._hold()
+            self.oracle.settle()
+        for key in self.applications.keys:  # what `us` writes now is saved nowhere
+            if self.applications.home_of(key) == "eu":
+                self.applications.write(key)
+        self.machine.sleep(ARCHIVED_S + 1)
+        self.oracle.must("create", "--dc", "eu")
+        self._lose_cluster([])
 
     def lost_object(self):
         """Lose, truncate or damage an object of the archive. The times that are still listed must be served."""
@@ -232,6 +289,9 @@ class Story:
             self.machine.cancel(self.archiver.task)
             self._work(self.random.choice((0, 10, 10)))
             self.oracle.must("create", *self.random.choice(((), ("--dc", "eu"), ("--dc", "eu"))))
+        self._lose_cluster(deaths_s)
+
+    def _lose_cluster(self, deaths_s):
         self.site.destroy()
         self._rebuild(BUCKETS, deaths_s, lambda awaits: setattr(self.oracle, "site", self._started(REAL, awaits)))
 

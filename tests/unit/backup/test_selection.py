@@ -1,5 +1,7 @@
 """Which cluster's backup `latest` stands for, and whose backups an archive continues."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from crdtkv.archive.identity import Identity
@@ -11,6 +13,7 @@ from crdtkv.backup.destination import Directory
 from crdtkv.backup.manifest import BucketCopy
 from crdtkv.backup.pruning import Pruning
 from crdtkv.backup.recovery import Recoverable
+from crdtkv.backup.replay import _states_at
 from crdtkv.backup.repository import Repository
 from crdtkv.backup.retention import Retention
 from crdtkv.backup.selection import Purpose, Selection
@@ -217,7 +220,42 @@ def test_a_backup_that_ends_after_the_archive_gets_the_changes_that_it_may_lack(
     assert ms(1) < chosen.changes.from_ms < ms(2)
 
 
-def test_such_a_backup_needs_consent_if_those_changes_have_a_gap(stored):
+def cut_off(hours, since, **fields):
+    """Return an archive in which the writes of `us` have not reached `eu` since an hour."""
+    source = Source(datacenter="us", until_ms=ms(hours), heard_ms=ms(hours), replicated_ms=ms(since))
+    ledger = archived(hours, identity=REAL, memberships={"eu": 1, "us": 1}, sources={"us-1": source}, **fields)
+    ledger.series[0].replicated_ms = {"us": ms(since)}
+    return ledger
+
+
+@pytest.mark.parametrize("since", [2, 4])
+def test_a_backup_of_one_data_center_long_after_the_archive_gets_its_backlog(stored, since, capsys):
+    selection = Selection(stored(of(REAL, 1), of(REAL, 9), ledger=cut_off(4, since)), (), REBUILDING, print)
+    chosen = selection.at(selection.backups_for(None, None), None, False)
+    assert chosen.backup.name == "at9"
+    assert chosen.changes is None if since == 4 else chosen.changes.from_ms <= ms(since)
+    assert "writes made in us after 1970-01-01T04:00:00" in capsys.readouterr().out
+
+
+def test_a_gap_in_a_backlog_needs_consent_and_does_not_cost_the_rest_of_it(stored):
+    ledger = cut_off(4, 2, losses=[Gap(ms(3), ms(3.1), "us-2 lost power")])
+    selection = Selection(stored(of(REAL, 1), of(REAL, 9), ledger=ledger), (), REBUILDING, print)
+    with pytest.raises(ConfigError, match="--allow-incomplete recovers what there is"):
+        selection.at(selection.backups_for(None, None), None, False)
+    changes = selection.at(selection.backups_for(None, None), None, True).changes
+    assert (changes.base.name, changes.from_ms <= ms(2)) == ("at9", True)
+    assert [changes.unsafe_before_ms(ms(hours)) for hours in (0, 2.5, 3.5)] == [0, 0, ms(3.5)]
+
+
+def test_a_backup_after_the_archive_gets_only_the_buckets_that_it_has_not_heard_of():
+    generations = {"known": 0, "dropped": 0, "new": 0, "recreated": 1}
+    ledger = archived(2, buckets={name: [BucketState(0, at, {}, True, True)] for name, at in generations.items()})
+    source = Recoverable(Archive(None, "shop"), ledger, Base("eu", ms(1), ms(5), ms(5)), [])
+    copy = SimpleNamespace(buckets=["known", "recreated"], generations={"dropped": 1})
+    assert [*_states_at(copy, source, ms(5))] == ["new", "recreated"]
+
+
+def test_a_backup_that_ends_after_the_archive_needs_consent_if_its_changes_have_a_gap(stored):
     ledger = archived(2.0001, identity=REAL, losses=[Gap(ms(1.5), ms(2) + 100, "eu-1 was removed")])
     selection = Selection(stored(of(REAL, 2), ledger=ledger), (), REBUILDING, print)
     with pytest.raises(ConfigError, match="--allow-incomplete recovers what there is"):
