@@ -48,6 +48,8 @@ def options_of(block_cache_mib: int, write_buffer_mib: int, open_files: int) -> 
     options.set_max_log_file_size(write_buffer_mib * _MIB // 16)
     options.set_max_manifest_file_size(64 * _MIB)
     options.set_max_open_files(open_files)
+    # A scan reads each blob file in order, a value at a time. By default, RocksDB turns the kernel's read-ahead off.
+    options.set_advise_random_on_open(False)
     options.set_enable_blob_files(True)
     options.set_min_blob_size(blob_policy.BLOB_BYTES_MIN)
     options.set_blob_file_size(write_buffer_mib * _MIB)  # of one size, because collection picks a share by count

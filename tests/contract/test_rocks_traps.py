@@ -442,6 +442,7 @@ def test_the_configured_options_apply_to_an_existing_store(tmp_path: Path) -> No
     assert "filter_policy: bloomfilter" in log
     assert f"Options.bytes_per_sync: {SYNC_EVERY_BYTES}" in log
     assert "Options.strict_bytes_per_sync: 1" in log
+    assert "Options.advise_random_on_open: 0" in log
 
 
 @pytest.mark.parametrize("unsynced_bytes", [3_000, 100_000])
