@@ -24,13 +24,15 @@ from crdtkv.crdt.causal import Event, is_counter
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import Actor, is_actor
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.pace import Job
 from crdtkv.safety_windows import KEPT_MINUTES, MINUTE_S, VOUCHES_AFTER_S
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
 ID_BYTES: Final = 16
 DROPPED_AT_ONCE: Final = 2000
-DROP_EVERY_S: Final = 0.1
+#: The cost of deleting a row.
+ROW_S: Final = 3e-6
 
 #: Replaces timestamp and counter in the record of an operation that was only forwarded.
 _HANDED_ON: Final = bytes(16)
@@ -141,7 +143,8 @@ class Operations(Scheduled):
         is_forgetful = self._has_lost_records or store.get(rows.POWER_LOSS) == rows.IS_RECENT
         if is_forgetful and len(kernel.cluster.ring.topology.nodes) > 1:
             self.vouches_from_s = kernel.step.now.monotonic_s + VOUCHES_AFTER_S
-        self._drop_at = 0.0
+        self._job = Job(kernel.step.pace, ROW_S)
+        self._may_have_old = True
         #: By minute, oldest first, until its rows are deleted.
         self._indexes: dict[int, _Index] = {}
         #: The rows in the form of earlier versions.
@@ -204,29 +207,32 @@ class Operations(Scheduled):
             self._number += 1
         self._note_lost_records()
         now_s = self._step.now.monotonic_s
-        if now_s < self._drop_at:
-            return
-        self._drop_at = now_s + DROP_EVERY_S
         if now_s >= self._minute_ends_at:
             self._minute_ends_at = now_s + MINUTE_S
             if self._noted_in is not None and self._noted_in + KEPT_MINUTES >= self._minute:
                 self._minute += 1
+                self._may_have_old = True
                 self._store.put(rows.OPERATIONS_MINUTE, self._minute.to_bytes(4, "big"))
-        self._drop_some()
+        if self._may_have_old and self._job.takes_turn():
+            self._drop_some(self._job.rows(DROPPED_AT_ONCE))
 
-    def _drop_some(self) -> None:
+    def _drop_some(self, most: int) -> None:
         """Delete old rows by name: a scan would read their values, and step over all rows deleted before."""
-        for _ in range(min(len(self._single_rows), DROPPED_AT_ONCE)):
+        count = min(len(self._single_rows), most)
+        for _ in range(count):
             self._store.delete(self._single_rows.pop())
         minute = min(self._indexes, default=self._minute)
         if minute + KEPT_MINUTES < self._minute:
             index = self._indexes[minute]
-            end = min(index.first + DROPPED_AT_ONCE, index.end)
+            end = min(index.first + most - count, index.end)
             for number in range(index.first, end):
                 self._store.delete(rows.operations_row(minute, number))
+            count += end - index.first
             index.first = end
             if end == index.end:
                 del self._indexes[minute]
+        self._job.charge(count)
+        self._may_have_old = count > 0
 
     def _note_lost_records(self) -> None:
         """Keep a node from vouching while it is a learner, and for a minute after that, through restarts."""

@@ -248,7 +248,8 @@ class GeoAntiEntropy(Scheduled):
         elif not self.counts or not self._step.effects.has_room_for(sender):
             return  # the other node asks again
         elif isinstance(message, ReadShard):
-            self.send(sender, self.filling.page_for(message))
+            request = message
+            self._comparison.queue.add(lambda: self.send(sender, self.filling.page_for(request)))
         elif isinstance(message, RootsRequest) and self._pairs[datacenter].awaits_pages:
             answer(self._of_roots, self._comparison, sender, message)
         else:

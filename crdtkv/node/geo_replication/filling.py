@@ -8,18 +8,22 @@ whether it reads pages at all.
 Like any copy, this is only a shortcut, and needs no majority and no hints: every node still has its mark, and its
 session finds whatever it lacks. Until the pages have arrived, exchanges would move the same entries at many times the
 cost. So meanwhile a node compares only roots, with nodes of other data centers that ask, too.
+
+A page is large, because it costs a round trip. Beside clients it is stored and passed on in slices (`kernel.pace`): its
+*rest* answers the next request for that shard in the place of the source.
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from crdtkv.config.model import GeoConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, CopyCall, Copying, Route
+from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
+from crdtkv.node.repair.anti_entropy import STORED_ROW_S, AntiEntropy
+from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, CopyCall, Copying, Route, arrivals_in
 from crdtkv.node.repair.exchange import SILENCE_S, Findings, ListeningCall
 from crdtkv.node.repair.shard_pages import page_of
 from crdtkv.node.repair.tree_comparison import TreeComparison
@@ -31,6 +35,7 @@ from crdtkv.wire.bulk_messages import FillPage, ReadShard
 from crdtkv.wire.compat.repair import Span, wanted_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import EntriesTaken, LeafReply, PartitionRows
+from crdtkv.wire.table import weight_of
 
 #: The pause while the disk takes no pages.
 STALLED_S: Final = 0.05
@@ -39,6 +44,15 @@ FIRST_PAGE_WITHIN_S: Final = 2.0
 NEXT_PAGE_WITHIN_S: Final = SILENCE_S + 1.0
 #: The rows of a page for each MiB/s of the rate limit: more than within a data center, because round trips are long.
 ROWS_PER_MIB_PER_S: Final = 128
+
+
+class _Rest(NamedTuple):
+    """The rows of a page `after` a key. Their fence and bucket generations were checked when the page arrived."""
+
+    after: bytes
+    page: PartitionRows
+    arrived_s: float
+    epoch: int
 
 
 class _PassOnCall(ListeningCall):
@@ -86,6 +100,12 @@ class Filling(Route):
         self._step = kernel.step
         self._replica = replica
         self._pages = comparison.pages
+        self._keys = comparison.keys
+        self._reading = comparison.queue.job
+        self._storing = Job(kernel.step.pace, STORED_ROW_S, REPAIR_SHARE)
+        #: By shard; and by the number of a call, those that this step has requested.
+        self._rests: dict[int, _Rest] = {}
+        self._requested: dict[int, _Rest] = {}
         self._bus = bus
         self._store = store
         self._anti_entropy = anti_entropy
@@ -116,6 +136,7 @@ class Filling(Route):
         if not self._cluster.is_home(request.shard):
             return LeafReply(request.id, request.shard, [], [], False)
         page = page_of(self._store, self._cluster.shards, request, self._entry_bytes_max)
+        self._reading.charge(len(page.rows) + 1, weight_of(page))
         rest: list[object] = [] if page.end is None else [Span(page.end, b"\xff").to_wire()]
         return LeafReply(request.id, request.shard, page.rows, rest, False)
 
@@ -129,6 +150,7 @@ class Filling(Route):
         """Give up what is left: nothing is lacking any more."""
         if self._has_begun:
             self._copying.keep(())
+            self._rests.clear()
             self._sources, self._has_begun, self.is_active = {}, False, False
 
     def found(self, findings: Findings) -> None:
@@ -154,14 +176,27 @@ class Filling(Route):
         if not isinstance(call, CopyCall) or call.shard != page.shard:
             return False
         rest = wanted_in(page).spans
-        call.answered(source, PartitionRows(page.id, page.entries, rest[0].after if rest else None))
+        if source == call.source:
+            whole = PartitionRows(page.id, page.entries, rest[0].after if rest else None)
+            self._take_slice(call, whole, self._step.now.monotonic_s)
         return True
+
+    def _take_slice(self, call: CopyCall, page: PartitionRows, arrived_s: float) -> None:
+        """Answer a call with the first rows of a page, and keep the rest."""
+        count = self._storing.rows(len(page.rows))
+        if count < len(page.rows):
+            end = arrivals_in(page.rows[count - 1 : count], self._keys)[0][0].storage_key
+            rest = PartitionRows(page.id, page.rows[count:], page.end)
+            self._rests[call.shard] = _Rest(end, rest, arrived_s, self._cluster.epoch)
+            page = PartitionRows(page.id, page.rows[:count], end)
+        self._storing.charge(count, weight_of(page))
+        call.answered(call.source, page)
 
     def next_timer(self) -> float | None:
         """Return when to request the next page; the end of one in flight is an event."""
         if not self.is_active or self._copying.is_waiting:
             return None
-        return max(self._copying.due_at, self._has_room_at)
+        return max(self._copying.due_at, self._has_room_at, self._storing.due_at_s)
 
     def run_due(self) -> None:
         """Request the next pages, if it is time."""
@@ -171,8 +206,20 @@ class Filling(Route):
         if entries.is_stalled or not entries.has_disk_space:
             self._has_room_at = now_s + STALLED_S
             return
+        if not self._storing.takes_turn():
+            return
+        self._rests = {
+            shard: rest
+            for shard, rest in self._rests.items()
+            if rest.epoch == self._cluster.epoch and now_s < rest.arrived_s + SILENCE_S
+        }
+        self._requested = {}
         self._copying.request_pages()
         self.is_active = self._copying.is_waiting
+        for number, rest in self._requested.items():
+            call = self._kernel.calls.get(number)
+            assert isinstance(call, CopyCall)
+            self._take_slice(call, rest.page, rest.arrived_s)
 
     # The methods of `Route`.
 
@@ -182,8 +229,12 @@ class Filling(Route):
         return [name for name in known if name not in self._copying.silent and self._bus.is_elsewhere(name)]
 
     def ask(self, source: str, request: ReadShard) -> None:
-        """Send a request over the bus."""
-        self._bus.send(source, request)
+        """Send a request over the bus, unless the rest of the last page answers it."""
+        rest = self._rests.pop(request.shard, None)
+        if rest is not None and rest.after == request.after:
+            self._requested[request.id] = rest
+        else:
+            self._bus.send(source, request)
 
     def store(self, shard: int, page: list[Arrival], then: Callable[[], None]) -> int:
         """Check and store a page; call `then` when the other home replicas that are alive have it, too."""

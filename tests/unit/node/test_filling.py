@@ -10,7 +10,10 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import BusMessage, DiskSpace
+from crdtkv.node.kernel.pace import SLICE_S
+from crdtkv.node.repair.anti_entropy import STORED_ROW_S
 from crdtkv.node.repair.copying import FIRST_PAGE_ROWS
+from crdtkv.node.repair.exchange import SILENCE_S
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.storage import rows
@@ -103,6 +106,40 @@ def test_a_page_undoes_no_write_or_deletion_that_arrived_before_it() -> None:
         for identity, entry in newer.items():
             stored = world.stores[name].get(rows.data_row(storage_key_of(identity)))
             assert stored == entry.merge(entries[identity]).to_bytes()
+
+
+class Busy(Filled):
+    """The nodes of us have clients. `largest` is the most entries that one of them has stored in a step."""
+
+    largest = 0
+
+    def step(self, name, *events):
+        self.cores[name].parts.kernel.step.pace.has_clients = name in NEW
+        self.cores[name].parts.load.for_other_clients = 10**6 * (name in NEW)
+        before = self.count_of(name)
+        effects = super().step(name, *events)
+        self.largest = max(self.largest, self.count_of(name) - before)
+        return effects
+
+
+def test_beside_clients_a_page_crosses_whole_and_is_stored_in_slices():
+    world = Busy(plain(500), mib_per_s=8)
+    world.finish()
+    assert [world.count_of(name) for name in NEW] == [500] * 3
+    assert (world.entries_crossed, sum(isinstance(one, ReadShard) for one in world.crossed)) == (500, 2)
+    assert FIRST_PAGE_ROWS < world.largest <= SLICE_S / STORED_ROW_S
+
+
+def test_the_rest_of_a_page_is_fetched_again_if_it_has_waited_long():
+    world = Busy(plain(900), mib_per_s=8)
+    world.until(lambda: world.count_of(world.first) > FIRST_PAGE_ROWS)
+    world.step(world.first, DiskSpace(False))
+    left = 900 - world.count_of(world.first)
+    world.settle(SILENCE_S + 0.5)
+    world.step(world.first, DiskSpace(True))
+    world.finish()
+    assert [world.count_of(name) for name in NEW] == [900] * 3
+    assert world.entries_crossed >= 900 + left > 900
 
 
 def test_it_continues_where_it_was_after_a_crash() -> None:

@@ -94,6 +94,22 @@ def test_old_records_are_dropped_without_a_scan_after_a_restart_too() -> None:
     assert not again._indexes
 
 
+def test_beside_clients_old_records_are_dropped_in_slices_with_pauses():
+    node = OneNode()
+    operations, step = operations_of(node), node.core.parts.kernel.step
+    for number in range(DROPPED_AT_ONCE):
+        operations.note(record(number).to_bytes())
+        operations.run_due()
+    step.pace.has_clients, left = True, []
+    for seconds in [MINUTE_S] * (KEPT_MINUTES + 1) + [0.005] * 10:
+        node.now_s += seconds
+        step.begin(node._now())
+        operations.run_due()
+        left.append(operations.outdated[0])
+    assert left[KEPT_MINUTES] == left[KEPT_MINUTES + 1] > DROPPED_AT_ONCE / 2
+    assert left[-1] == 0
+
+
 def test_bytes_that_are_no_record_are_not_kept() -> None:
     node = OneNode()
     for junk in (b"", b"x", bytes(31), bytes(1 << 16)):
