@@ -148,6 +148,12 @@ class PatchingStore:
         value = self._stored(row)
         return value if value is None or value[:1] != MARK else self._whole(row, value)
 
+    def get_entry(self, storage_key: bytes) -> tuple[bytes | None, bool]:
+        """Return the entry of a key, and whether it is stored as a base, which may have patches."""
+        row = rows.data_row(storage_key)
+        value = self._stored(row)
+        return (value, False) if value is None or value[:1] != MARK else (self._whole(row, value), True)
+
     def scan(self, start: bytes, stop: bytes, limit: int, limit_bytes: int = SCAN_BYTES) -> list[Row]:
         """Return rows with `start <= row < stop` in order, up to one of the limits, buffered writes included."""
         found: list[Row] = []

@@ -13,8 +13,9 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.entry_format import HEADS
+from crdtkv.crdt.entry_format import HEADS, may_expire
 from crdtkv.crdt.packing import COLLECTION_HEADS
+from crdtkv.crdt.plain_values import VALUE_HEADS
 from crdtkv.crdt.traces import TRACED, has_traces
 from crdtkv.crdt.visibility import certain_end, has_only_removed
 from crdtkv.errors import InsufficientStorage
@@ -42,6 +43,7 @@ from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
 
 _REGISTER: Final = HEADS["register"]
+_ONE_VALUE: Final = VALUE_HEADS["register"]
 
 
 def _nothing() -> None:
@@ -316,7 +318,7 @@ class StoredEntries:
 
     def _load(self, storage_key: bytes) -> Held:
         """Read what is stored under a key into the cache."""
-        encoded = self._store.get(rows.data_row(storage_key))
+        encoded, is_base = self._store.get_entry(storage_key)
         held = NOTHING
         if encoded is not None:
             self._step.loaded += 1
@@ -328,15 +330,16 @@ class StoredEntries:
                 held = Held(len(encoded), 0, encoded, False, entry, is_examined=False)
             else:
                 held = Held(len(encoded), 0, encoded, False, Entry.from_bytes(encoded), is_examined=False)
-            held.may_be_patched = len(encoded) > self.limits.whole_entry_bytes
-            if held.may_be_patched and held.entry is not None:
+            held.may_be_patched = is_base
+            if len(encoded) > self.limits.whole_entry_bytes and held.entry is not None:
                 self.full.note(storage_key, held.entry)
         self._cache.put(storage_key, held)
         return held
 
     def _examine(self, storage_key: bytes, held: Held, entry: Entry) -> None:
         """Find out whether an entry has a note, and the digest of a small one."""
-        held.is_noted = entry.expires_at is not None
+        is_plain = held.encoded is not None and held.encoded.startswith(_ONE_VALUE) and not may_expire(held.encoded)
+        held.is_noted = not is_plain and entry.expires_at is not None
         if held.size <= self.limits.small_bytes(entry.type_tag):
             held.digest = entry.digest(storage_key)
         held.is_examined = True
