@@ -22,7 +22,8 @@ WORKERS = 128
 class Service:
     """The writes on `records` long-lived keys. Each record has its data center, so that none gets siblings."""
 
-    def __init__(self, clients: list[Client], records: int) -> None:
+    def __init__(self, clients: list[Client], records: int, expires: bool = True) -> None:
+        self._bucket = SESSIONS if expires else "default"
         self._clients = clients
         self._records = records
         self._random = Random(1)
@@ -34,7 +35,7 @@ class Service:
         if is_record:
             await self.put_record(self._random.randrange(self._records))
         else:
-            await self._client_of(number).bucket(SESSIONS).put(f"visit:{number:032}", os.urandom(VALUE_BYTES))
+            await self._client_of(number).bucket(self._bucket).put(f"visit:{number:032}", os.urandom(VALUE_BYTES))
 
     async def write_for(self, seconds: float) -> int:
         """Write as fast as the cluster allows; return the number of acknowledged writes."""

@@ -9,6 +9,8 @@ Only waits are shortened, so that the steady state begins within the first third
 period, the interval of roll calls and the age of stream messages. Sizes and limits are the defaults. Exits with 1 if a
 figure keeps growing. `--directory` keeps the data, the logs and `samples.jsonl`. Requires Linux.
 
+To see what expiry costs, repeat a run with its rate as `--writes`, and with `--no-expiry`. The disks then grow.
+
 Run: python benchmarks soak [--minutes 60] [--share 0.5] [--records 100000] [--rate 0] [--directory DIRECTORY]
 """
 
@@ -139,19 +141,20 @@ async def lasting_peak(cluster: LocalCluster, clients: list[Client], service: Se
     return peak
 
 
-async def soak(directory: Path, seconds: float, share: float, records: int, peak_s: float, rate: float) -> bool:
+async def soak(directory: Path, options: argparse.Namespace) -> bool:
     """Run, and print the report; return whether everything levels off."""
+    seconds, records, rate = 60 * options.minutes, options.records, options.rate
     async with contextlib.AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(
             SoakCluster(configuration(), directory, cuttable=True, delay_s=DELAY_S)
         )
         connect = partial(crdtkv.connect, cluster.config, timeout=impatient_node.TIMEOUT_S)
         clients = [await stack.enter_async_context(connect(datacenter=dc)) for dc in cluster.datacenters]
-        service = Service(clients, records)
+        service = Service(clients, records, expires=not options.no_expiry)
         await peak_rate(cluster.config, records, service.put_record)
-        peak = await lasting_peak(cluster, clients, service, peak_s)
-        print(f"the service makes {share * peak:,.0f}", flush=True)
-        loads = {"a write": Workload(clients, share * peak, [service.write])}
+        writes = options.writes or options.share * await lasting_peak(cluster, clients, service, options.peak_s)
+        print(f"the service makes {writes:,.0f}", flush=True)
+        loads = {"a write": Workload(clients, writes, [service.write])}
         if rate:
             loads["a step on other types"] = Workload(clients, rate, MIX)
         async with asyncio.TaskGroup() as tasks:
@@ -164,26 +167,28 @@ async def soak(directory: Path, seconds: float, share: float, records: int, peak
     judged = verdicts(samples)
     print(table(judged))
     errors = collections.Counter(error for load in loads.values() for error in load.errors)
-    print(f"{seconds * (share * peak + rate):,.0f} writes and steps; failed attempts: {dict(errors) or 'none'}")
+    print(f"{seconds * (writes + rate):,.0f} writes and steps; failed attempts: {dict(errors) or 'none'}")
     print(f"CPU of all processes: {sum(os.times()[:4]) / seconds:.2f} cores")
-    return all(verdict.levels_off for verdict in judged)
+    return options.no_expiry or all(verdict.levels_off for verdict in judged)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--share", type=float, default=0.5, help="the service's share of the peak rate")
+    parser.add_argument("--writes", type=float, default=0.0, help="the service's writes a second, in place of --share")
+    parser.add_argument("--no-expiry", action="store_true", help="let the service's new keys last")
     parser.add_argument("--records", type=int, default=100_000, help="the service's long-lived keys")
     parser.add_argument("--peak-s", type=float, default=120.0, help="how long the peak rate is measured")
     parser.add_argument("--rate", type=float, default=0.0, help="steps a second on other types")
     parser.add_argument("--directory", type=Path, help="a new directory that is kept")
     arguments = parser.parse_args()
-    amounts = (arguments.minutes * 60, arguments.share, arguments.records, arguments.peak_s, arguments.rate)
-    if min(amounts[:4]) <= 0 or arguments.rate < 0:
-        parser.error("--minutes, --share, --records and --peak-s must be positive, and --rate must not be negative")
+    amounts = (arguments.minutes, arguments.share, arguments.records, arguments.peak_s)
+    if min(amounts) <= 0 or min(arguments.rate, arguments.writes) < 0:
+        parser.error("--minutes, --share, --records and --peak-s must be positive, and the rates must not be negative")
     with tempfile.TemporaryDirectory(prefix="crdtkv-soak-") as temporary:
         directory = (arguments.directory or Path(temporary)).resolve()
-        sys.exit(0 if asyncio.run(soak(directory, *amounts)) else 1)
+        sys.exit(0 if asyncio.run(soak(directory, arguments)) else 1)
 
 
 if __name__ == "__main__":

@@ -47,6 +47,7 @@ TINY = {
     "hot_writes": Tiny("--members 10 --seconds 0.2 --rounds 1 --workers 2", "| Adds to one set |"),
     "importing": Tiny("--keys 10 --factor 2", "redis              20", "redis-server"),
     "instructions": Tiny("--operations 20", "instructions on all nodes", "valgrind"),
+    "large_store": Tiny("--keys 200", "keys are intact"),
     "large_values": Tiny("--sizes 10 --operations 2 --writers 2 --seconds 0.2", "| set | 10 |"),
     "load_signals": Tiny("--seconds 0.5 --first-rate 50 --last-rate 100", "correlation"),
     "memory": Tiny(
