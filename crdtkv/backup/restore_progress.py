@@ -2,7 +2,8 @@
 
 Entries are restored in the order of their storage keys, so progress is one key: all before it are durable at a majority
 in every data center. It is valid only for the same copies, selection and placements, and only under the same topology
-documents, which name every disk. The file holds a fingerprint of all that, and is ignored if the fingerprint differs.
+documents, which name every disk. The file holds a fingerprint of all that. It is ignored if the fingerprint differs, or
+if a data center may have gone back to snapshots since (`witnesses`).
 
 The file is only a shortcut. If it is missing, damaged or cannot be written, a restore sends everything.
 
@@ -18,6 +19,7 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from crdtkv.backup.witnesses import Witnesses, unwitnessed
 from crdtkv.ring.token import TOP_BITS, top_of
 from crdtkv.ring.topology import Topology
 from crdtkv.storage.files import write_whole
@@ -39,6 +41,7 @@ class RestoreProgress:
         self._tell = tell
         self._resumes = resumes
         self._target = ""
+        self._witnesses: Witnesses = {}
         self._start = self._saved = b""
         self._saved_at_s = time.monotonic()
         self._can_save = True
@@ -52,12 +55,13 @@ class RestoreProgress:
         self._later_marker = self._path.with_suffix(".later")
         self.is_later_run = os.path.exists(self._later_marker)
 
-    def begin(self, topologies: Iterable[Topology], placements: object) -> bytes:
+    def begin(self, topologies: Iterable[Topology], placements: object, witnesses: Witnesses) -> bytes:
         """Return the storage key from which to restore into the data centers with these documents."""
         self._target = fingerprint([sorted(topology.to_json() for topology in topologies), placements])
-        with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
+        self._witnesses = witnesses
+        with contextlib.suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
             noted = json.loads(self._path.read_text(encoding="utf-8"))
-            if self._resumes and noted["target"] == self._target:
+            if self._resumes and noted["target"] == self._target and not unwitnessed(noted["witnesses"], witnesses):
                 self._start = self._saved = bytes.fromhex(noted["start"])
         if self._start:
             percent = 100 * top_of(self._start) >> TOP_BITS
@@ -90,7 +94,8 @@ class RestoreProgress:
             return
         try:
             self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_whole(self._path, json.dumps({"target": self._target, "start": self._start.hex()}))
+            noted = {"target": self._target, "witnesses": self._witnesses, "start": self._start.hex()}
+            write_whole(self._path, json.dumps(noted))
             self._saved = self._start
         except OSError as error:
             self._can_save = False

@@ -27,6 +27,7 @@ from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restored_rights import granted_in, granting
+from crdtkv.backup.witnesses import Witnesses, unwitnessed, witnesses_in
 from crdtkv.client.client import Client
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.client.for_each import for_each
@@ -72,14 +73,16 @@ def disks_in(statuses: Statuses) -> dict[str, str]:
     return {name: incarnation_of(node.actor) for _, name, node in answering(statuses)}
 
 
-def check_same_disks(before: Mapping[str, str], statuses: Statuses) -> None:
+def check_same_disks(before: Mapping[str, str], witnesses: Witnesses, statuses: Statuses) -> None:
     """Check that no node has lost what a restore had sent to it.
 
     Raises:
-        InvalidRequest: one has.
+        InvalidRequest: one has, or may have.
     """
     if lost := [name for name, disk in disks_in(statuses).items() if before.get(name, disk) != disk]:
         raise InvalidRequest(f"{', '.join(lost)} lost data during the restore, so keys may be missing: run it again")
+    if names := ", ".join(unwitnessed(witnesses, witnesses_in(statuses))):
+        raise InvalidRequest(f"all nodes of {names} rebooted during the restore, perhaps from snapshots: run it again")
 
 
 class Restore:
@@ -122,7 +125,9 @@ class Restore:
         """Merge all entries."""
         await for_each(self._pages(entries), self._restore_page, PAGES_AT_ONCE)
 
-    async def resume(self, read: Callable[[bytes], Iterable[tuple[bytes, Entry]]], progress: RestoreProgress) -> None:
+    async def resume(
+        self, read: Callable[[bytes], Iterable[tuple[bytes, Entry]]], progress: RestoreProgress, witnesses: Witnesses
+    ) -> None:
         """Merge what an earlier attempt has left; `read` returns the entries from a storage key on, in order."""
 
         async def restore(page: Page) -> None:
@@ -130,7 +135,7 @@ class Restore:
             await self._restore_page(page, progress.note_older_data)
             progress.page_done(number, page.next_start, self._tally.counts["failed"] > 0)
 
-        start = progress.begin([client.topology for client in self._clients.values()], self._placements)
+        start = progress.begin([client.topology for client in self._clients.values()], self._placements, witnesses)
         try:
             await for_each(self._pages(read(start)), restore, PAGES_AT_ONCE)
         except BaseException:

@@ -22,6 +22,7 @@ from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
 from crdtkv.backup.selection import Purpose
 from crdtkv.backup.times import shown_time
+from crdtkv.backup.witnesses import witnesses_in
 from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
@@ -147,9 +148,9 @@ def restore(
                 is_older = any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
                 if is_older and since.has_intents:  # the horizons of earlier releases are only estimates
                     noted.note_older_data()
-                await work.resume(read, noted)
+                await work.resume(read, noted, witnesses := witnesses_in(statuses))
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
-                check_same_disks(disks_in(statuses), await statuses_of(clients))
+                check_same_disks(disks_in(statuses), witnesses, await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
                 if noted.has_met_older_data and since.forgotten_ms:
                     await _list_leftovers(backup, since.forgotten_ms, os.fsencode(prefix), placements, clients)

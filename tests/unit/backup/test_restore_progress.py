@@ -9,16 +9,17 @@ from crdtkv.backup.restore_progress import RestoreProgress
 from tests.unit.node.several_nodes import config
 
 TOPOLOGY = config().first_topology("eu")
+RUNNING = {"eu-1": ("a", 100.0), "eu-2": ("b", 100.0)}
 
 
-def start_of(directory: Path, what: str = "nightly", topology=TOPOLOGY, resumes: bool = True) -> bytes:
-    return RestoreProgress(directory, what, print, resumes).begin([topology], {})
+def start_of(directory: Path, what: str = "nightly", topology=TOPOLOGY, resumes: bool = True, nodes=RUNNING) -> bytes:
+    return RestoreProgress(directory, what, print, resumes).begin([topology], {}, {"eu": nodes})
 
 
 def interrupted(directory: Path, *done: int, failed: int = -1) -> tuple[RestoreProgress, list[str]]:
     told: list[str] = []
     progress = RestoreProgress(directory, "nightly", told.append)
-    progress.begin([TOPOLOGY], {})
+    progress.begin([TOPOLOGY], {}, {"eu": RUNNING})
     for _ in range(4):
         progress.page_begun()
     for number in done:
@@ -39,12 +40,19 @@ def test_it_continues_at_the_first_page_that_is_unfinished_or_has_failed(tmp_pat
         {"what": "weekly"},
         {"topology": TOPOLOGY.with_node(replace(TOPOLOGY.nodes[0], incarnation="7"))},
         {"resumes": False},
+        {"nodes": {"eu-1": ("a2", 200.0), "eu-2": ("b2", 200.0)}},
     ],
-    ids=["another backup", "another disk", "restart"],
+    ids=["another backup", "another disk", "restart", "perhaps rolled back"],
 )
 def test_anything_else_starts_over(tmp_path, other) -> None:
     interrupted(tmp_path, 0)
     assert start_of(tmp_path, **other) == b""
+
+
+@pytest.mark.parametrize("witness", [("b", 200.0), ("b2", 100.5)], ids=["proven start", "same process"])
+def test_one_witness_rules_out_a_rollback(tmp_path, witness) -> None:
+    interrupted(tmp_path, 0)
+    assert start_of(tmp_path, nodes={"eu-1": ("a2", 200.0), "eu-2": witness}) == b"\1" * 8
 
 
 def test_a_finished_restore_leaves_nothing(tmp_path) -> None:
