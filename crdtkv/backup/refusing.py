@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 
 from crdtkv.admin.node_status import parsed
@@ -43,6 +44,20 @@ async def change_restores(
     times = {note[:2]: note.times for note in sorted(notes)}
     notes.update(Missed(*pair, times.get(pair, 0) + 1) for pair in left_out)
     return await asyncio.gather(*(_change(name, client, notes, change) for name, client in able.items()))
+
+
+async def shut_out_replaced_disks(datacenter: str, client: Client) -> None:
+    """Count a restore in the state of a data center, also if no bucket has waited for it (`refusal_of_disk`).
+
+    Raises:
+        BusError: the nodes that answer do not follow in time.
+    """
+    for state in await change_restores({datacenter: client}, lambda known: known):
+        await _change(datacenter, client, set(), partial(_counted, state.serial + 1))
+
+
+def _counted(serial: int, known: Restores) -> Restores:
+    return replace(known, serial=max(known.serial, serial))
 
 
 async def _change(

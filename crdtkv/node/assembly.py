@@ -322,7 +322,11 @@ def assemble(  # noqa: PLR0915
     followers = [summaries.follow, collection.follow, old_copy.follow, catalog_exchange.follow, watching.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
     ring = RingFollower(
-        kernel, store, buckets.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)
+        kernel,
+        store,
+        lambda: replica.incarnation,
+        buckets.follow,
+        (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow),
     )
     room = RoomCheck(kernel)
     bucket_changes = BucketChanges(

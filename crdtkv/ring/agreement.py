@@ -62,6 +62,24 @@ def is_rebuilt(later: Topology, earlier: Topology) -> bool:
     return later.life.id > earlier.life.id and is_restored and not _share_a_disk(later, earlier)
 
 
+def refusal_of_disk(found: Topology, known: Topology, node: str, incarnation: int) -> str:
+    """Return why the entries of a disk with the `known` document must not be merged any more; "" if they may.
+
+    That is so if another disk has taken its place, and a backup was restored since. A restore copies no tombstones, and
+    grants the value of a bounded counter anew, so the old entries would bring back deleted keys, and count twice.
+    """
+    before, now = known.node(node), found.node(node)
+    if before is None or now is None or now.incarnation in ("", before.incarnation, f"{incarnation:016x}"):
+        return ""
+    if found.life.id != known.life.id or found.restores.serial <= known.restores.serial:
+        return ""
+    return (
+        f"this disk of {node} was replaced, and a backup has been restored since, so it could bring back deleted keys: "
+        "move its data directory away, then start it again. To go back to the old disks instead, stop all nodes of "
+        f"{found.datacenter}, and delete their topology bucket in NATS"
+    )
+
+
 def is_far_ahead(found: Topology, known: Topology) -> bool:
     """Return whether a document has an epoch that no changes have led to: after it, epochs would soon end."""
     return found.epoch > known.epoch + EPOCH_STEP_MAX

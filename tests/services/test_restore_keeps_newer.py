@@ -1,5 +1,6 @@
 """A restore into a cluster that has changed since the backup, or of which a part is down or lost."""
 
+import asyncio
 import shutil
 from functools import partial
 from pathlib import Path
@@ -169,6 +170,32 @@ async def test_a_restore_names_accept_loss_if_shards_wait_for_it(tmp_path: Path)
         assert (await run("accept-loss", "--yes")).code == 0
         assert (await run("backup", "restore", tmp_path / "backups")).code == 0
         assert await kv.get("key") == "old"
+
+
+async def test_a_lost_disk_cannot_return_after_a_restore_with_the_old_nats_data(tmp_path: Path) -> None:
+    config = two_datacenters(2)
+    config = config.model_copy(update={"datacenters": {"eu": config.datacenters["eu"]}})
+    async with LocalCluster(config, tmp_path / "cluster") as cluster, crdtkv.connect(config, timeout=30) as kv:
+        run, home = partial(program.run, cwd=cluster.directory), cluster.directory / "eu-2"
+        await kv.bcounter("stock").increment(10)
+        assert (await run("backup", "create", "--to", tmp_path / "backups")).code == 0
+        for name, node in cluster.nodes.items():
+            await node.kill()
+            (cluster.directory / name).rename(tmp_path / name)
+        for name in cluster.nodes:
+            await cluster.start_node(name, ready=False)
+        await eventually(kv.status, lambda nodes: all(one and one.get("lost_shards") for one in nodes.values()))
+        assert (await run("accept-loss", "--yes")).code == 0
+        assert (await run("backup", "restore", tmp_path / "backups")).code == 0
+        await cluster.nodes["eu-2"].stop()
+        home.rename(tmp_path / "present")
+        (tmp_path / "eu-2").rename(home)
+        for starts in (1, 2):  # with NATS, and without
+            await cluster.start_node("eu-2", ready=False)
+            await eventually(partial(asyncio.sleep, 0), lambda _: not cluster.nodes["eu-2"].is_running)
+            assert (home / "node.log").read_text().count("this disk of eu-2 was replaced") == starts
+            await cluster.nats["eu"].stop()
+        assert await kv.bcounter("stock").value(consistency="ONE") == 10
 
 
 async def test_a_disk_from_before_a_rebuild_is_refused_and_changes_nothing(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.selection import Selection
 from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.server.backups import Backups
+from crdtkv.sim.world import host
 from tests.randomness import IS_NIGHT
 
 from .planted_in_collection import collected_with_its_cutoff
@@ -94,6 +95,10 @@ def backlog_is_replayed_across_the_horizon():
     return replaced(Recoverable, "unsafe_before_ms", lambda *_: 0)
 
 
+def replaced_disk_returns_after_a_restore():
+    return replaced(host, "refusal_of_disk", lambda *_: "")
+
+
 def undo_writes_nothing():
     return replaced(undeleting, "reverted", lambda _history, _end_s, now, *_: undeleting.Verdict(now))
 
@@ -123,6 +128,7 @@ BUGS = {
     restart_ends_a_backlog: (["partition"], ("export", "restore", "archive")),
     later_backup_is_taken_to_have_the_backlog: (["partition"], "restore --at latest"),
     backlog_is_replayed_across_the_horizon: (["partition"], "restore --at latest"),
+    replaced_disk_returns_after_a_restore: (["lost_datacenter"], "return of an old disk"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
     distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
 }

@@ -9,13 +9,13 @@ from crdtkv.admin.node_status import parsed
 from crdtkv.backup.bucket_plan import BucketPlan, plan_buckets
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.outdated import outdated_in
-from crdtkv.backup.refusing import change_restores
+from crdtkv.backup.refusing import change_restores, shut_out_replaced_disks
 from crdtkv.backup.restoring import check_version, disks_in
 from crdtkv.cli.output import complain
 from crdtkv.client.client import Client
 from crdtkv.client.internal import executor_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
-from crdtkv.errors import InvalidRequest, NoNodeReachable
+from crdtkv.errors import BusError, InvalidRequest, NoNodeReachable
 from crdtkv.features import features_of
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.operations.distant_restore import DistantRestore
@@ -138,12 +138,25 @@ async def serve_again(
         ended = [name for name in finished if known.refuses(name) or name in since.anew]
         return known if is_partial else known.changed(waiting, ended, ends_wait=not selected)
 
+    await _shut_out_old_disks(backup, clients)
     states = await change_restores(clients, change)
     names = sorted({name for one in states for name in one.begun + one.unfilled})
     names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
     if names:
         complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
     _ask_for_backup(backup, clients)
+
+
+async def _shut_out_old_disks(backup: "Backup", clients: dict[str, Client]) -> None:
+    """Keep the disks that were replaced since a backup from returning. The restore itself does not need NATS."""
+    for datacenter, client in clients.items():
+        if any(node.replaces and node.incarnation not in backup.disks for node in client.topology.nodes):
+            try:
+                await shut_out_replaced_disks(datacenter, client)
+            except BusError:
+                complain(
+                    f"NATS in {datacenter} has not recorded the restore: start no node on a disk that was replaced"
+                )
 
 
 def _ask_for_backup(backup: "Backup", clients: dict[str, Client]) -> None:

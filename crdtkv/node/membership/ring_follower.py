@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from crdtkv.errors import ProtocolError
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.ring.agreement import corrected, is_far_ahead
+from crdtkv.ring.agreement import corrected, is_far_ahead, refusal_of_disk
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.purges import missed_purges
 from crdtkv.ring.topology import PeerDatacenter, Topology
@@ -42,6 +42,7 @@ class RingFollower:
         self,
         kernel: Kernel,
         store: Store,
+        incarnation: Callable[[], int],
         ring_changed: Callable[[], None],
         peers_changed: Sequence[Callable[[Sequence[str]], None]] = (),
     ) -> None:
@@ -49,6 +50,7 @@ class RingFollower:
         self._step = kernel.step
         self._calls = kernel.calls
         self._store = store
+        self._incarnation = incarnation
         self._ring_changed = ring_changed
         self._peers_changed = peers_changed
         self._told_at: dict[str, float] = {}
@@ -58,6 +60,10 @@ class RingFollower:
         step = self._step
         known = self._cluster.ring.topology
         if topology.epoch <= known.epoch:
+            return
+        refusal = refusal_of_disk(topology, known, self._cluster.node, self._incarnation())
+        if refusal and not self._cluster.is_sole and self._store.scan_keys(*rows.DATA_RANGE, 1):
+            step.effects.stop = refusal  # it has started without NATS; otherwise the host refuses the disk
             return
         if self._is_contradicted(topology, known):
             step.effects.refresh_topology = True

@@ -27,6 +27,7 @@ from crdtkv.node.kernel.events import (
     Received,
 )
 from crdtkv.node.kernel.world import GroupCommit, carry_out, release
+from crdtkv.ring.agreement import refusal_of_disk
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.disk import SimDisk
 from crdtkv.sim.world.environment import Environment
@@ -145,6 +146,10 @@ class SimNode:
         stored = self.disk.get(rows.TOPOLOGY)
         known = Topology.from_json(stored) if stored is not None else None
         topology = self._bus.first_topology(self, known)
+        refusal = known and refusal_of_disk(topology, known, self.place.node, self._who.incarnation)
+        if refusal and len(self.config.nodes) > 1:
+            disk.wipe(with_record=False)  # as the operator is told to
+            raise StorageError(refusal)
         self.disk.put(rows.TOPOLOGY, topology.to_json())
         self.disk.commit()
         self.disk.sync()

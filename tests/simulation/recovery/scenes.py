@@ -308,6 +308,8 @@ class Story:
             self._work()
             self._hold()
             self.machine.sleep(ARCHIVED_S + 1)
+        first = site.nodes_in("eu")[0]
+        put_back, life = first.disk.snapshot(), first.core.topology.life
         for node in site.nodes_in("eu"):
             site.retire(node)
 
@@ -326,6 +328,19 @@ class Story:
         self._rebuild(BUCKETS if is_alone else ["invoices"], [], start)
         if has_backlog:
             self._restore_backlog(lost_s, backup)
+        elif self.shape.nodes > 1 and first.core.topology.life.id == life.id:
+            self._return_old_disk(first, put_back)
+
+    def _return_old_disk(self, node, put_back):
+        """Start a node on its lost disk, in a data center that has kept its NATS, and has been restored."""
+        self._hold()
+        self.oracle.settle()
+        self.site.shut_down(node)
+        put_back()
+        self.site.start(node)
+        self.oracle.settle()
+        self.oracle.check("return of an old disk")
+        self.oracle.must("create")
 
     def _restore_backlog(self, lost_s, backup):
         """Restore the shared buckets, which were filled by the survivor, and have been backed up since."""
