@@ -3,6 +3,7 @@ PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
 DIST ?= dist
+REQUIREMENTS ?= requirements
 NIGHT_MINUTES ?= 120
 PYTEST := $(BIN)/python -m pytest -n auto
 PURE_UNITS := $(addprefix tests/unit/,causality crdt merkle node quorum wire)
@@ -82,13 +83,13 @@ night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NI
 	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
 	  '$(PYTEST) -n2 tests/simulation/test_recovery.py' '$(BIN)/python -m tests.simulation.recovery --runs 300' \
 	  '$(BIN)/python -m tests.simulation.gateway --runs 200' \
-	  $(foreach stage,models services upgrade long kubernetes benchmarks,'env -u CRDTKV_NIGHT .ci/run tools $(stage)') \
+	  $(foreach stage,models services upgrade long kubernetes benchmarks python314 lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)') \
 	  'env -u CRDTKV_NIGHT .ci/run tools containers compiled'
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node
 INCLUDED_IN_test := node
-$(VENV)/.for-%: requirements/%.txt pyproject.toml crdtkv/version.py
+$(VENV)/.for-%: $(REQUIREMENTS)/%.txt pyproject.toml crdtkv/version.py
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	requirements/preinstall $(BIN) $< || echo 'uv failed; pip installs what is missing'
 	$(BIN)/pip install --quiet --disable-pip-version-check --require-hashes --requirement $<
