@@ -11,7 +11,7 @@ TIMED_UNITS := tests/contract tests/unit $(PURE_UNITS:%=--ignore=%)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units check docs bench wheel release lock night clean
+.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units check docs bench wheel sbom release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
@@ -60,14 +60,17 @@ bench: $(VENV)/.for-node           ## measure a cluster of one data center, and 
 	$(BIN)/python benchmarks client_path
 
 # Built from the sdist, outside this directory: compiled modules would otherwise replace the source here.
-wheel: $(VENV)/.for-dev            ## build sdist and wheel into dist/, compiled if there is a C compiler, with an SBOM
+wheel: $(VENV)/.for-dev sbom       ## build sdist and wheel into dist/, compiled if there is a C compiler, with an SBOM
 	if command -v $(CC) >/dev/null; then export HATCH_BUILD_HOOK_ENABLE_MYPYC=1; \
 	  else echo 'there is no C compiler ($(CC)): this wheel is of pure Python'; fi; \
 	  $(BIN)/python -m build --outdir $(DIST) .
+
+sbom: $(VENV)/.for-dev
+	mkdir -p $(DIST)
 	$(BIN)/cyclonedx-py requirements --pyproject pyproject.toml --mc-type application --output-reproducible \
 	  --output-file "$(DIST)/crdtkv-$$($(BIN)/python -c 'import crdtkv; print(crdtkv.__version__)').cdx.json" requirements/node.txt
 
-release: $(VENV)/.for-dev          ## after `make night`, build all files of a release into dist/, and install each wheel alone
+release: $(VENV)/.for-dev          ## after `make night`, build and check all files of a release in dist/
 	PYTHON=$(PYTHON) .ci/release
 
 # With their hashes, for all platforms. Those of a node are in the image, too, and in the SBOM.
