@@ -20,6 +20,8 @@ def lines(model: type[Section], path: str = "") -> Iterator[str]:
     if path:
         yield f"\n### `{path}`\n\n{inspect.getdoc(model)}\n"
     yield "| setting | type | default | description |\n|---|---|---|---|"
+    for section in Section.__subclasses__():
+        section.model_rebuild()  # older versions of pydantic cannot encode a default whose model is not built yet
     schemas, described = model.model_json_schema()["properties"], descriptions(model)
     nested: list[str] = []
     for name, field in model.model_fields.items():
@@ -58,5 +60,5 @@ def type_of(schema: dict[str, Any]) -> str:
     schema = schema.get("anyOf", [schema])[0]
     if "enum" in schema:
         return ", ".join(f"`{value}`" for value in schema["enum"])
-    bounds = [f"{sign} {schema[name]}" for name, sign in BOUNDS.items() if name in schema]
+    bounds = [f"{sign} {schema[name]}".removesuffix(".0") for name, sign in BOUNDS.items() if name in schema]
     return ", ".join([TYPES.get(schema["type"], schema["type"]), *bounds])
