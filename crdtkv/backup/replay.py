@@ -117,7 +117,7 @@ def replayed(
         ConfigError: there is no `skip`, and such a delta is too old for its basis to have been on its way.
     """
     data = Replayed(*backup)
-    data.at_ms, data.states = at_ms, _states_at(backup, source, at_ms)
+    data.at_ms, data.states = at_ms, _states_at(backup, source, at_ms, tell)
     generations, over_at = data.generations, from_wall_ms(at_ms - RESOLUTION_MS)
     wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
     skip = skip and cache(skip)  # each pass meets the same damage
@@ -158,15 +158,21 @@ def replayed(
         yield data
 
 
-def _states_at(backup: Backup, source: Recoverable, at_ms: int) -> dict[str, BucketState]:
-    """Return the archived buckets. A backup after the archive has the later options, of those that it has heard of."""
+def _states_at(backup: Backup, source: Recoverable, at_ms: int, tell: Callable[[str], None]) -> dict[str, BucketState]:
+    """Return the archived buckets. A backup after the archive needs only the creations and drops that it lacks."""
     states = source.buckets_at(at_ms)
     if source.ledger.last_ms >= source.base.began_ms:
         return states
-    first_unknown = backup.generations
-    first_unknown |= {name: first_unknown.get(name, 0) + 1 for name in backup.buckets}
-    created = {name: one for name, one in states.items() if one.is_managed and one.options is not None}
-    return {name: one for name, one in created.items() if one.generation >= first_unknown.get(name, 0)}
+    first_unknown, saved = backup.generations, backup.buckets
+    first_unknown |= {name: first_unknown.get(name, 0) + 1 for name in saved}
+    unknown = {
+        name: one for name, one in states.items() if one.is_managed and one.generation >= first_unknown.get(name, 0)
+    }
+    for name in sorted((states.keys() & saved.keys()) - unknown.keys()):
+        options = states[name].options
+        if options and states[name].at_ms >= source.from_ms and BucketConfig(**options) != saved[name].options:
+            tell(f"bucket {name} gets the options of the backup, which may have missed this change: {options}")
+    return unknown
 
 
 def _unsafe_times(

@@ -55,6 +55,11 @@ class RestoreProgress:
         self._later_marker = self._path.with_suffix(".later")
         self.is_later_run = os.path.exists(self._later_marker)
 
+    @property
+    def is_saved(self) -> bool:
+        """Whether an earlier attempt has left its progress."""
+        return os.path.exists(self._path)
+
     def begin(self, topologies: Iterable[Topology], placements: object, witnesses: Witnesses) -> bytes:
         """Return the storage key from which to restore into the data centers with these documents."""
         self._target = fingerprint([sorted(topology.to_json() for topology in topologies), placements])

@@ -23,7 +23,7 @@ from crdtkv.errors import BusError, ProtocolError
 from crdtkv.ids import MAX_STARTS
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.events import Event, PositionRecorded, TopologyChanged
-from crdtkv.ring.agreement import document_to_write, is_rebuilt
+from crdtkv.ring.agreement import OLD_DISK_ADVICE, document_to_write, is_rebuilt, refusal_of_disk
 from crdtkv.ring.lives import new_life
 from crdtkv.ring.topology import NewerCluster, Topology
 from crdtkv.wire import subjects
@@ -50,7 +50,7 @@ class Damaged(ProtocolError):
 
 
 class Superseded(ProtocolError):
-    """The document that this node knows, and so its disk, is from before its data center was rebuilt."""
+    """The document that this node knows, and so its disk, is from before a rebuild or a restore."""
 
 
 class TopologyBucket:
@@ -78,6 +78,8 @@ class TopologyBucket:
         self._is_serving = False
         self._is_position_reported = False
         self.known: Topology | None = None
+        #: The incarnation of a disk whose entries could be from before a restore, until the bucket has been read.
+        self.unchecked_disk: int | None = None
         #: The durable commit position of this node to record, and the one that `starts_remembered` found.
         self.position = b""
         self.recorded_position = b""
@@ -113,12 +115,9 @@ class TopologyBucket:
                     raise
                 log.error("the topology document is damaged, writing the last one again: %s", damaged)
                 found, revision = None, damaged.revision
-            if found and self.known and is_rebuilt(found, self.known):
-                raise Superseded(
-                    f"{self._datacenter} was rebuilt from a backup, and the disk of {self._node} is from before that: "
-                    "move its data directory away, then start it again. To go back to the old disks instead, stop "
-                    f"all nodes of {self._datacenter}, and delete the NATS bucket {self._name}"
-                )
+            if found and self.known:
+                self._check_disk(found, self.known)
+            self.unchecked_disk = None
             mine = document_to_write(found, self.known, self._first)
             if mine is None:
                 assert found is not None
@@ -129,6 +128,16 @@ class TopologyBucket:
                 continue  # another node was first
             log.info("wrote the topology document, epoch %d", mine.epoch)
             return mine
+
+    def _check_disk(self, found: Topology, known: Topology) -> None:
+        """Raise `Superseded` before the document of an outdated disk corrects that of the cluster."""
+        if is_rebuilt(found, known):
+            raise Superseded(
+                f"{self._datacenter} was rebuilt from a backup, and the disk of {self._node} is from before that: "
+                f"{OLD_DISK_ADVICE}"
+            )
+        if self.unchecked_disk is not None and (why := refusal_of_disk(found, known, self._node, self.unchecked_disk)):
+            raise Superseded(why)
 
     async def look(self) -> None:
         """Follow the document; write the last known one again if the bucket was lost.

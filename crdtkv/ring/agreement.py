@@ -29,6 +29,10 @@ from crdtkv.ring.topology import RingNode, Topology
 
 #: More changes than there can be while a node is away.
 EPOCH_STEP_MAX = 2**24
+OLD_DISK_ADVICE = (
+    "move its data directory away, then start it again. To go back to the old disks instead, stop all data centers, "
+    "put back the old disk of every node, and start them with empty NATS servers"
+)
 
 
 def document_to_write(found: Topology | None, known: Topology | None, first: Topology) -> Topology | None:
@@ -75,8 +79,7 @@ def refusal_of_disk(found: Topology, known: Topology, node: str, incarnation: in
         return ""
     return (
         f"this disk of {node} was replaced, and a backup has been restored since, so it could bring back deleted keys: "
-        "move its data directory away, then start it again. To go back to the old disks instead, stop all nodes of "
-        f"{found.datacenter}, and delete their topology bucket in NATS"
+        f"{OLD_DISK_ADVICE}"
     )
 
 

@@ -11,7 +11,7 @@ from crdtkv.bus.home import HomeBus
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError
 from crdtkv.links.probe import who_answers
-from crdtkv.ring.agreement import differences, refusal_of_disk
+from crdtkv.ring.agreement import differences
 from crdtkv.ring.peers import peers_of
 from crdtkv.ring.topology import Topology
 from crdtkv.security.certificates import Certificates
@@ -42,10 +42,13 @@ class Start:
         """Agree on a topology; without NATS, continue with the last known one, if there is one.
 
         Raises:
-            ConfigError: the disk could bring back deleted keys.
+            Superseded: the disk could bring back deleted keys.
         """
         bucket = self._home.topology
         known = bucket.known = self._disk.topology()
+        is_sole = known is not None and len(self._config.nodes) == len(known.nodes) == 1 and not known.added
+        if self._disk.has_entries and not is_sole:
+            bucket.unchecked_disk = self._disk.who.incarnation
         connecting = asyncio.ensure_future(self._agree())
         if bucket.known is not None:
             done, _ = await asyncio.wait([connecting], timeout=FIRST_TOPOLOGY_WAIT_S)
@@ -54,10 +57,6 @@ class Start:
                 log.warning("NATS does not answer: serving under the last known epoch, %d", bucket.known.epoch)
                 return bucket.known
         topology = await connecting
-        refusal = known and refusal_of_disk(topology, known, self._node, self._disk.who.incarnation)
-        is_sole = len(self._config.nodes) == len(topology.nodes) == 1 and not topology.added
-        if refusal and self._disk.has_entries and not is_sole:
-            raise ConfigError(refusal)
         if topology.node(self._node) is None:
             # If the bucket is lost meanwhile, this node must not replace the ring with the one in its own file.
             bucket.known = topology

@@ -179,17 +179,18 @@ async def test_a_lost_disk_cannot_return_after_a_restore_with_the_old_nats_data(
         run, home = partial(program.run, cwd=cluster.directory), cluster.directory / "eu-2"
         await kv.bcounter("stock").increment(10)
         assert (await run("backup", "create", "--to", tmp_path / "backups")).code == 0
-        for name, node in cluster.nodes.items():
-            await node.kill()
-            (cluster.directory / name).rename(tmp_path / name)
-        for name in cluster.nodes:
-            await cluster.start_node(name, ready=False)
-        await eventually(kv.status, lambda nodes: all(one and one.get("lost_shards") for one in nodes.values()))
-        assert (await run("accept-loss", "--yes")).code == 0
+        for loss in (1, 2):  # the document of the first disks would make learners of the third
+            for name, node in cluster.nodes.items():
+                await node.kill()
+                (cluster.directory / name).rename(tmp_path / f"{name}.{loss}")
+            for name in cluster.nodes:
+                await cluster.start_node(name, ready=False)
+            await eventually(kv.status, lambda nodes: all(one and one.get("lost_shards") for one in nodes.values()))
+            assert (await run("accept-loss", "--yes")).code == 0
         assert (await run("backup", "restore", tmp_path / "backups")).code == 0
         await cluster.nodes["eu-2"].stop()
         home.rename(tmp_path / "present")
-        (tmp_path / "eu-2").rename(home)
+        (tmp_path / "eu-2.1").rename(home)
         for starts in (1, 2):  # with NATS, and without
             await cluster.start_node("eu-2", ready=False)
             await eventually(partial(asyncio.sleep, 0), lambda _: not cluster.nodes["eu-2"].is_running)

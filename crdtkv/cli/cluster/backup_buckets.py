@@ -138,7 +138,7 @@ async def serve_again(
         ended = [name for name in finished if known.refuses(name) or name in since.anew]
         return known if is_partial else known.changed(waiting, ended, ends_wait=not selected)
 
-    await _shut_out_old_disks(backup, clients)
+    await shut_out_old_disks(backup, clients)
     states = await change_restores(clients, change)
     names = sorted({name for one in states for name in one.begun + one.unfilled})
     names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
@@ -147,7 +147,7 @@ async def serve_again(
     _ask_for_backup(backup, clients)
 
 
-async def _shut_out_old_disks(backup: "Backup", clients: dict[str, Client]) -> None:
+async def shut_out_old_disks(backup: "Backup", clients: dict[str, Client]) -> None:
     """Keep the disks that were replaced since a backup from returning. The restore itself does not need NATS."""
     for datacenter, client in clients.items():
         if any(node.replaces and node.incarnation not in backup.disks for node in client.topology.nodes):

@@ -14,6 +14,7 @@ import typer
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
+from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.leftovers import leftovers_in, stored_in
 from crdtkv.backup.listed_keys import ListedKeys
 from crdtkv.backup.outdated import Outdated, horizon_in, outdated_in, with_live_keys
@@ -24,7 +25,13 @@ from crdtkv.backup.selection import Purpose
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.witnesses import witnesses_in
 from crdtkv.cli.arguments import no_url
-from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
+from crdtkv.cli.cluster.backup_buckets import (
+    has_new_disks,
+    restore_buckets,
+    serve_again,
+    shut_out_old_disks,
+    statuses_of,
+)
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, progress_lines, report
@@ -119,6 +126,7 @@ def restore(
         placements = with_live_buckets(cluster, datacenters[0]).placements
         read: Read = partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True)
         noted = _progress_of(backup, [sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])], restart)
+        _run(cluster, datacenters, partial(_shut_out_at_first, backup, noted))
         if distant:
             read = _run(
                 cluster,
@@ -145,8 +153,7 @@ def restore(
                 )
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
-                is_older = any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
-                if is_older and since.has_intents:  # the horizons of earlier releases are only estimates
+                if _has_earlier_horizon(statuses, since):
                     noted.note_older_data()
                 await work.resume(read, noted, witnesses := witnesses_in(statuses))
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
@@ -203,6 +210,16 @@ def abandon(
 def _progress_of(backup: "Backup", task: list[object], restart: bool) -> RestoreProgress:
     copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
     return RestoreProgress(state_directory(), [copies, *task], complain, not restart)
+
+
+async def _shut_out_at_first(backup: "Backup", noted: RestoreProgress, clients: dict[str, Client]) -> None:
+    if not noted.is_saved:  # otherwise an earlier attempt has, and a new epoch would void its progress
+        await shut_out_old_disks(backup, clients)
+
+
+def _has_earlier_horizon(statuses: Statuses, since: BucketsSince) -> bool:
+    """Return whether the cluster is behind a horizon of the backup. Those of earlier releases are only estimates."""
+    return since.has_intents and any(horizon_in(statuses, name) < at_ms for name, at_ms in since.forgotten_ms.items())
 
 
 def _note_outdated(known: dict[str, Outdated], found: dict[str, Outdated]) -> None:

@@ -247,12 +247,14 @@ def test_a_gap_in_a_backlog_needs_consent_and_does_not_cost_the_rest_of_it(store
     assert [changes.unsafe_before_ms(ms(hours)) for hours in (0, 2.5, 3.5)] == [0, 0, ms(3.5)]
 
 
-def test_a_backup_after_the_archive_gets_only_the_buckets_that_it_has_not_heard_of():
-    generations = {"known": 0, "dropped": 0, "new": 0, "recreated": 1}
-    ledger = archived(2, buckets={name: [BucketState(0, at, {}, True, True)] for name, at in generations.items()})
-    source = Recoverable(Archive(None, "shop"), ledger, Base("eu", ms(1), ms(5), ms(5)), [])
-    copy = SimpleNamespace(buckets=["known", "recreated"], generations={"dropped": 1})
-    assert [*_states_at(copy, source, ms(5))] == ["new", "recreated"]
+def test_a_backup_after_the_archive_gets_only_the_creations_and_drops_that_it_lacks():
+    states = {"altered": (0, {"ttl_s": 5}), "gone": (0, {}), "new": (0, {}), "recreated": (1, {}), "dropped": (1, None)}
+    ledger = archived(3, buckets={name: [BucketState(ms(2), *one, True, True)] for name, one in states.items()})
+    source, told = Recoverable(Archive(None, "shop"), ledger, Base("eu", ms(1), ms(5), ms(5)), []), []
+    saved = dict.fromkeys(["altered", "recreated", "dropped"], SimpleNamespace(options=BucketConfig()))
+    copy = SimpleNamespace(buckets=saved, generations={"gone": 1})
+    assert [*_states_at(copy, source, ms(5), told.append)] == ["new", "recreated", "dropped"]
+    assert [line.split()[1] for line in told] == ["altered"]
 
 
 def test_a_backup_that_ends_after_the_archive_needs_consent_if_its_changes_have_a_gap(stored):
