@@ -114,6 +114,8 @@ class MerkleForest:
         self._pending: dict[int, dict[bytes, int]] = {}
         self._trees: dict[int, MerkleTree] = {}
         self._building: dict[int, _Building] = {}
+        #: By shard: the last page that has arrived, until the builder has seen how densely its keys lie.
+        self.copied: dict[int, list[tuple[bytes, bytes]]] = {}
         #: None while the forest is not stored.
         self.unsaved: Unsaved | None = None
 

@@ -6,6 +6,9 @@ that do not match the disk. One scan builds the trees of all shards of a partiti
 
 Tokens are uniform, so the first page of a scan shows how large the partition is. That sets the depth of the new trees'
 segments; writes need not count anything. Rows of other shards count too, because repair has to read past them.
+
+The first page of a copy or a restore shows the same, so its partition is built again at once, while it is nearly empty.
+Otherwise each difference would cost a whole leaf until the scrub came by: 15 MB, for three days, at 1 TB.
 """
 
 from crdtkv.config.model import RepairConfig
@@ -31,6 +34,8 @@ ROW_BYTES_MIN = 1024
 ENTRY_BYTES = 4096
 #: A shorter first page, as on a slow disk, says too little about the size of its partition.
 SAMPLE_ROWS_MIN = 64
+#: A copied page of this many rows deepens a tree that is this many levels too shallow; its estimate is rough.
+COPIED_ROWS_MIN, LEVELS_SHORT = 16, 2
 
 
 class TreeBuilder:
@@ -61,6 +66,8 @@ class TreeBuilder:
         #: The entries read so far of each partition being scanned, and those of the last whole one, weighted by size.
         self._read: dict[int, float] = {}
         self._last_entries: float | None = None
+        #: By partition whose scan has yet to begin: the depth for the entries that are on their way.
+        self._awaited: dict[int, int] = {}
         self._building = Job(kernel.step.pace, BUILD_ROW_S, REPAIR_SHARE)
         self._scrubbing = Job(kernel.step.pace, SCRUB_ROW_S)
         self._scrubbing.rest(config.rebuild_s)
@@ -95,7 +102,7 @@ class TreeBuilder:
         self._own = wanted
         self._segments_max = self._step.budget.segments // max(len(own), 1)
         self._to_build = [at for at, shards in wanted.items() if not all(map(self._forest.is_built, shards))]
-        self._cursors = {}
+        self._cursors, self._awaited = {}, {}
 
     def discard(self, shards: list[int]) -> None:
         """Drop the trees of shards whose keys have changed; the next `follow` has those built that are needed."""
@@ -105,6 +112,8 @@ class TreeBuilder:
 
     def run_due(self) -> None:
         """Scan the next rows, if it is their turn."""
+        while self._forest.copied:
+            self._prepare_for(*self._forest.copied.popitem())
         if (self._building if self._to_build else self._scrubbing).takes_turn():
             self.build()
 
@@ -115,6 +124,18 @@ class TreeBuilder:
             self._scrubbing.rest(self._config.rebuild_s)
         else:
             self._scrubbing.rest(self._scrub())
+
+    def _prepare_for(self, shard: int, page: list[tuple[bytes, bytes]]) -> None:
+        """Build a partition again if its tree is far too shallow for keys as dense as those of a page."""
+        tree, partition = self._forest.without_pending(shard), self._shards.partition_of(shard)
+        if tree is None or len(page) < COPIED_ROWS_MIN or partition not in self._own or partition in self._to_build:
+            return
+        first, last = [position_of(row[0], self._shards.partitions) for row in (min(page), max(page))]
+        depth = self._depth_of(_weight_of(page) * POSITIONS / (last - first + 1))
+        if depth >= tree.segments.depth + LEVELS_SHORT:
+            self._awaited[partition] = depth
+            self._cursors.pop(partition, None)
+            self._to_build.append(partition)
 
     def _build_missing(self) -> None:
         left = step_rows = waited_for_rows(self._store, self._building.rows(BUILD_ROWS))
@@ -155,7 +176,7 @@ class TreeBuilder:
         end = None if is_end else page[-1][0]
         if cursor is None:
             self._read[partition] = 0.0
-            self._begin(partition, self._depth_for(page, end))
+            self._begin(partition, self._awaited.pop(partition, 0) or self._depth_for(page, end))
         self._read[partition] += _weight_of(page)
         if end is not None:
             self._cursors[partition] = end
@@ -178,6 +199,9 @@ class TreeBuilder:
             entries = self._last_entries  # partitions are equally large
         elif end is not None:
             entries *= POSITIONS / (position_of(end, self._shards.partitions) + 1)
+        return self._depth_of(entries)
+
+    def _depth_of(self, entries: float) -> int:
         wanted = entries / self._config.segment_entries
         depth = 0
         while depth < DEPTH_MAX and LEAVES << depth < wanted and LEAVES << (depth + 1) <= self._segments_max:

@@ -78,6 +78,7 @@ class EntryPages:
             if replica.clock.last >= timestamp:
                 break
         self._add_to_tree(shard, new)
+        self._forest.copied[shard] = [(key.storage_key, encoded) for key, encoded in page]
         for storage_key, encoded in new:
             self._store.put(rows.data_row(storage_key), encoded)
             entries.index.add(storage_key)

@@ -364,3 +364,13 @@ def test_the_stored_trees_match_after_pages(segment_entries: float) -> None:
     ring.handle(home, Received(other, ring.topology.epoch, [GiveEntries(5, 0, [*page, page[-1]])]))
     assert count_of(ring, home) == 700
     assert mismatch(ring.stores[home], ring.cores[home].parts.kernel.cluster.shards) == ""
+
+
+def test_a_new_replica_sizes_its_tree_by_the_first_page_without_waiting_for_the_scrub() -> None:
+    ring = filled(plain(600), repair=RATE | {"segment_entries": 0.1, "rebuild_s": 3600})
+    _, new = move(ring)
+    finish(ring)
+    assert rows_copied(ring) == 600
+    assert 4 <= ring.cores[new].parts.anti_entropy.builder._forest.tree(0).segments.depth <= 6  # 5 fits best
+    assert not sent(ring, LeafRequest)
+    assert not ring.counted("merkle_trees_corrected")
