@@ -12,6 +12,7 @@ Release 0.4.0 refuses an unknown bucket option, so `gc_grace_s` is stored beside
 
 import hashlib
 import json
+from collections.abc import Collection
 from functools import reduce
 from operator import or_
 from typing import Annotated, Any, Literal
@@ -144,23 +145,23 @@ class Manifest(_Part):
         nodes = [node.model_copy(update={"files": []}) for node in self.nodes]
         return self.model_copy(update={"nodes": nodes, "outlined_size": self.size})
 
-    def as_base(self, ledger: Ledger) -> Base | None:
-        """Describe it for an archive; None unless it is complete, of the same cluster, and has all its buckets."""
+    def as_base(self, ledger: Ledger, selected: Collection[str] = ()) -> Base | None:
+        """Describe it for an archive; None unless it is complete, of the same cluster, and has the buckets (all)."""
         began_ms, holder = self.period_ms[0], ledger.datacenter
-        has_buckets = holder in self.complete_datacenters if holder else self._has_all_buckets(ledger)
+        has_buckets = holder in self.complete_datacenters if holder else not self.lacked_buckets(ledger, selected)
         is_own = self.cluster == ledger.cluster and ledger.may_follow(self.identity, began_ms)
         if is_own and self.is_complete and has_buckets and began_ms not in ledger.misdated_ms:
             return base_of(ledger, self.name, self.period_ms, self.complete_datacenters, self.replicated_ms)
         return None
 
-    def _has_all_buckets(self, ledger: Ledger) -> bool:
-        """Return whether it omits no bucket. Its nodes may not have heard of one that only other data centers store."""
-        known = {name: bucket.options.datacenters for name, bucket in self.buckets.items()}
+    def lacked_buckets(self, ledger: Ledger, selected: Collection[str] = ()) -> list[str]:
+        """Return which of some buckets (all) it lacks. Its nodes may not have heard of one that is stored elsewhere."""
+        known, lacked = {name: one.options.datacenters for name, one in self.buckets.items()}, {*self.omitted_buckets}
         for name, state in ledger.buckets_at(0, self.period_ms[0]).items():
             placed = state.options["datacenters"] if state.options else None
             if placed and {*placed}.isdisjoint(self.complete_datacenters) and {*placed} != {*(known.get(name) or ())}:
-                return False
-        return not self.omitted_buckets
+                lacked.add(name)
+        return sorted(lacked.intersection(selected or lacked))
 
     def to_json(self) -> bytes:
         """Return the stored form."""

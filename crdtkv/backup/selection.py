@@ -90,13 +90,25 @@ class Selection:
     def at(self, backups: list[Manifest], at_ms: int | None, may_be_incomplete: bool) -> Selected:
         """Return the data at a time (None: the latest), from the result of `backups_for`."""
         found = recoverable_at(self._repository.destination, backups)
-        if at_ms is None and found and not self._purpose.only_checks:
-            ledger, newer = max((one.ledger for one in found), key=lambda one: one.last_ms), self._after(found, backups)
-            if newer and not _may_lack_backlog(newer, ledger):
-                self._note(f"backup {newer.name} is later than the end of the archive, so it is the latest data")
-                self._warn_of_unreplicated(newer, ledger)
-                return Selected(newer)
-            found = with_last_backups(_based_on(newer, found) if newer else found)
+        if at_ms is not None or not found or self._purpose.only_checks:
+            return self._replayed(found, backups, at_ms, may_be_incomplete)
+        last, newer = max(found, key=lambda one: one.ledger.last_ms), self._after(found, backups)
+        if newer and not _may_lack_backlog(newer, last.ledger):
+            self._note(f"backup {newer.name} is later than the end of the archive, so it is the latest data")
+            chosen = Selected(newer)
+        else:
+            found += self._partial_ones_after(last, backups)
+            based = [one for one in found if newer and one.base.name == newer.name]
+            chosen = self._replayed(with_last_backups(based or found), backups, None, may_be_incomplete)
+        self._check_none_later(chosen, last.ledger, backups, may_be_incomplete)
+        if chosen.changes is None or chosen.changes.is_ahead:
+            self._warn_of_unreplicated(chosen.backup, last.ledger)
+        return chosen
+
+    def _replayed(
+        self, found: list[Recoverable], backups: list[Manifest], at_ms: int | None, may_be_incomplete: bool
+    ) -> Selected:
+        """Return a backup with the changes up to a time (None: the latest)."""
         if at_ms is None and found:
             found = self._before_forks(found)
         source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)
@@ -106,10 +118,7 @@ class Selection:
             if self._purpose.rebuilds:  # the writes since the nodes' last reports
                 chosen_ms = max(chosen_ms, min(chosen_ms + RESOLUTION_MS, source.ledger.last_ms))
         self._note(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
-        backup = next(one for one in backups if one.name == source.base.name)
-        if source.is_ahead:
-            self._warn_of_unreplicated(backup, source.ledger)
-        return Selected(backup, source, chosen_ms)
+        return Selected(next(one for one in backups if one.name == source.base.name), source, chosen_ms)
 
     def entries_after(
         self, name: str | None, at_ms: int, skip: Skip | None, progress: Callable[[int, int], None] = lambda *_: None
@@ -168,7 +177,7 @@ class Selection:
         """Return the newest backup of the buckets, if it is clearly later than the archives."""
         ledger = max((one.ledger for one in found), key=lambda one: one.last_ms)
         for one in reversed(backups):
-            if not one.is_complete or any(name in self._buckets or not self._buckets for name in one.omitted_buckets):
+            if not one.is_complete or one.lacked_buckets(ledger, self._buckets):
                 continue
             if any(one.period_ms[1] + SKEW_MS < other.base.began_ms <= one.after_ms for other in found):
                 raise ConfigError(
@@ -179,6 +188,38 @@ class Selection:
             is_later = one.period_ms[0] > ledger.last_ms + replication_ms
             return one if is_later and one.period_ms[0] not in ledger.misdated_ms else None
         return None
+
+    def _partial_ones_after(self, last: Recoverable, backups: list[Manifest]) -> list[Recoverable]:
+        """Return the backups after the end of an archive that lack some buckets, but none of the selected ones."""
+        later = [one for one in backups if one.period_ms[1] > last.ledger.last_ms and not one.as_base(last.ledger)]
+        bases = [one.as_base(last.ledger, self._buckets) for one in later]
+        return [last._replace(base=base, spans=[]) for base in bases if base]
+
+    def _check_none_later(self, chosen: Selected, ledger: Ledger, backups: list[Manifest], is_allowed: bool) -> None:
+        """Refuse to write data as the latest if, for whatever reason, it passes over a later backup of its buckets."""
+        end_ms = max(ledger.last_ms + RESOLUTION_MS, chosen.backup.period_ms[1])
+        for one in reversed(backups):
+            lacked = one.lacked_buckets(ledger, self._buckets)
+            is_later = one.period_ms[0] > end_ms and one.period_ms[0] not in ledger.misdated_ms
+            if (
+                not (one.is_complete and is_later)
+                or one.order < chosen.backup.order
+                or (lacked and {*lacked} == {*self._buckets})
+            ):
+                continue
+            problem = (
+                f"backup {one.name} has later writes, but may lack archived ones. For it alone, pass --name {one.name}"
+            )
+            if lacked:
+                problem = (
+                    f"backup {one.name} has later writes, but lacks bucket {', '.join(lacked)}. To get both, select "
+                    "that with --bucket in one run, and the other buckets in a second"
+                )
+            if self._purpose.cluster and not is_allowed:
+                older = f"--name {chosen.backup.name}{' --at latest' * bool(chosen.changes)}"
+                raise ConfigError(f"nothing was written: {problem}; to give up its writes, pass {older}")
+            self._note(problem)
+            return
 
     def _warn_of_unreplicated(self, backup: Manifest, ledger: Ledger) -> None:
         """Say what is in neither a backup of some data centers nor an archive that ends before it."""
@@ -245,16 +286,6 @@ def _may_lack_backlog(backup: Manifest, ledger: Ledger) -> bool:
         one.has_backlog or one.replicated_ms < one.until_ms - SKEW_MS  # release 0.5.0 records only the times
         for one in ledger.sources.values()
         if one.datacenter not in backup.complete_datacenters
-    )
-
-
-def _based_on(backup: Manifest, found: list[Recoverable]) -> list[Recoverable]:
-    """Return what adds the archived backlog to a later backup. Raises `ConfigError` if nothing does."""
-    if based := [one for one in found if one.base.name == backup.name]:
-        return based
-    raise ConfigError(
-        f"backup {backup.name} is later than the end of the archive, but may lack archived writes of other data "
-        f"centers: pass --name {backup.name}, or --name {found[-1].base.name} --at latest"
     )
 
 

@@ -237,6 +237,22 @@ def test_a_backup_of_one_data_center_long_after_the_archive_gets_its_backlog(sto
     assert "writes made in us after 1970-01-01T04:00:00" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("hours", [4.01, 9])
+@pytest.mark.parametrize("since", [2, 4])
+def test_a_later_backup_that_lacks_a_bucket_is_neither_passed_over_nor_taken_for_all(stored, hours, since):
+    ledger = cut_off(4, since, buckets={"far": [BucketState(ms(3), 0, {"datacenters": ["us"]}, True, True)]})
+    repository = stored(of(REAL, 1), later := of(REAL, hours), ledger=ledger)
+
+    def chosen(*buckets):
+        selection = Selection(repository, buckets, REBUILDING, print)
+        return selection.at(selection.backups_for(None, None), None, False)
+
+    with pytest.raises(ConfigError, match=f"{later.name} has later writes, but lacks bucket far"):
+        chosen()
+    assert (chosen("far").backup.name, chosen("orders").backup.name) == ("at1", later.name)
+    assert since == 4 or chosen("orders").changes.from_ms <= ms(since)
+
+
 def test_a_gap_in_a_backlog_needs_consent_and_does_not_cost_the_rest_of_it(stored):
     ledger = cut_off(4, 2, losses=[Gap(ms(3), ms(3.1), "us-2 lost power")])
     selection = Selection(stored(of(REAL, 1), of(REAL, 9), ledger=ledger), (), REBUILDING, print)
