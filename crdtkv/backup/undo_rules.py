@@ -8,6 +8,8 @@ from typing import NamedTuple
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.undo_content import Content, Part, Place, content_at, traceless_writes
 from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.version_vector import VersionVector
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import writers_in
 from crdtkv.crdt.number import MAX_WHOLE
@@ -108,7 +110,25 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
     if traceless_writes(history.end.context, seen.merge(history.later), now) > renewals:
         returning = sorted(wanted.parts.keys() - now.parts.keys())
         doubts += [f"{place}: brought back, but may have been removed again" for place in returning]
+        doubts += [
+            f"{place}: brought back, but may have been removed by a write that had not seen the damage"
+            for place in _outliving(undone & wanted.parts.keys() & now.parts.keys(), history.end.context, seen, now)
+        ]
     return Verdict(wanted, "; ".join(kept), "; ".join(doubts))
+
+
+def _outliving(damaged: set[Place], end: CausalContext, seen: CausalContext, now: Content) -> list[Place]:
+    """Return the parts that may be concurrent with a later write that no longer shows, as in a partition.
+
+    Such a delete, or a put that has expired, leaves the damage as it is. Only its own writer has surely seen it.
+    """
+    writers = {place: {dot.actor for dot in now.parts[place].writes if isinstance(dot, Dot)} for place in damaged}
+    rivaled = {
+        actor
+        for actor in set().union(*writers.values())
+        if traceless_writes(end.merge(CausalContext(VersionVector({actor: seen.highest(actor)}))), seen, now) > 0
+    }
+    return sorted(place for place in damaged if writers[place] & rivaled)
 
 
 def _doubts(option: str, before: Content, after: Content, wanted: Content, otherwise: Content) -> list[str]:
