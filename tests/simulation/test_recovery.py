@@ -111,6 +111,10 @@ def distant_datacenter_keeps_serving():
     return replaced(DistantRestore, "_stop_serving", _nothing)
 
 
+def interrupted_later_run_begins_as_the_first():
+    return replaced(RestoreProgress, "note_later_run", lambda self: setattr(self, "is_later_run", True))
+
+
 #: By bug: its scenes, and how the name of a check that finds it may begin.
 BUGS = {
     lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
@@ -131,16 +135,23 @@ BUGS = {
     replaced_disk_returns_after_a_restore: (["lost_datacenter"], "return of an old disk"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
     distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
+    interrupted_later_run_begins_as_the_first: (["separate_networks"], "progress"),
 }
 #: Where the search for a rare bug begins: at the seed that last exposed it.
 FIRST_SEEDS = {
     distant_datacenter_keeps_serving: 15,
     restart_ends_a_backlog: 6,
+    interrupted_later_run_begins_as_the_first: 24,
     later_backup_is_taken_to_have_the_backlog: 6,
     backlog_is_replayed_across_the_horizon: 55,
 }
 #: These take several coincidences, so their scenes are named at night too.
-RAREST = {restart_ends_a_backlog, later_backup_is_taken_to_have_the_backlog, backlog_is_replayed_across_the_horizon}
+RAREST = {
+    interrupted_later_run_begins_as_the_first,
+    restart_ends_a_backlog,
+    later_backup_is_taken_to_have_the_backlog,
+    backlog_is_replayed_across_the_horizon,
+}
 
 
 @pytest.mark.long
@@ -149,14 +160,6 @@ def test_commands_produce_the_data_of_the_model(seed):
     verdict = run_story(seed)
     assert verdict.failure is None, str(verdict)
     assert sum(count for name, count in verdict.counts.items() if "checked" in name) > 50
-
-
-@pytest.mark.long
-def test_a_later_run_that_is_interrupted_at_its_end_stays_a_later_run():
-    with replaced(RestoreProgress, "note_later_run", lambda self: setattr(self, "is_later_run", True)):
-        assert run_story(1009001715).invariant == "progress"
-    verdict = run_story(1009001715)
-    assert verdict.failure is None, str(verdict)
 
 
 @pytest.mark.long

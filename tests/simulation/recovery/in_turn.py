@@ -5,9 +5,11 @@ import re
 from pathlib import Path
 from unittest import mock
 
+import typer
+
 from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.sim.world.stored import violated
-from tests.simulation.planting import replaced
+from tests.simulation.planting import replaced, together
 
 from .machine import INTERRUPTED, Process
 
@@ -81,11 +83,17 @@ class InTurn:
         oracle, random = self._oracle, self._random
         stop = {"interrupt_at_s": oracle.now_s + random.uniform(0, LONGEST_RUN_S)} if random.random() < 0.3 else {}
         with mock.patch.dict(os.environ, XDG_STATE_HOME=str(Path(f"state-{datacenter}").absolute())):
-            done = oracle.run("restore", *words, reaches=datacenter, **stop)
+            with replaced(DistantRestore, "hand_over", _interrupted) if random.random() < 0.3 else together():
+                done = oracle.run("restore", *words, reaches=datacenter, **stop)
             if done.code == INTERRUPTED:
                 self._machine.sleep(random.choice((0, 5)))
                 done = oracle.run("restore", *words, reaches=datacenter)
         return done
+
+
+async def _interrupted(*_):
+    """End a run at its last step, which a random time hardly ever hits."""
+    raise typer.Exit(INTERRUPTED)
 
 
 def _pinned(words, told):
