@@ -58,7 +58,9 @@ class Selection:
     def named(self, name: str | None) -> Manifest:
         """Return a backup; without a name, the only one. `LATEST` prefers a complete one."""
         if name == LATEST and name not in self._repository.names() and (backups := self.backups_for(name, None)):
-            return max(reversed(backups), key=lambda one: one.is_complete)
+            latest = max(reversed(backups), key=lambda one: one.is_complete)
+            self._name_other_sides(latest, backups)
+            return latest
         return self._repository.manifest(name)
 
     def backups_for(self, name: str | None, at_ms: int | None) -> list[Manifest]:
@@ -103,6 +105,7 @@ class Selection:
         self._check_none_later(chosen, last.ledger, backups, may_be_incomplete)
         if chosen.changes is None or chosen.changes.is_ahead:
             self._warn_of_unreplicated(chosen.backup, last.ledger)
+            self._name_other_sides(chosen.backup, [one for one in backups if one.period_ms[1] > last.ledger.until_ms])
         return chosen
 
     def _replayed(
@@ -134,9 +137,12 @@ class Selection:
             yield from one.entries_after(at_ms, self._buckets, skip, progress)
 
     def archived_after(self, backup: Manifest) -> int:
-        """Return how far an archive goes on beyond a backup that a new cluster is rebuilt from, or else 0."""
+        """Return how far an archive goes on beyond a backup whose cluster has lost disks since, or else 0."""
         own = self._purpose.cluster
-        if not (own and self._purpose.rebuilds) or own.matches(backup.identity):
+        if not (own and self._purpose.rebuilds):
+            return 0
+        has_lost = any(not {*disks} <= {*own.disks.get(name, disks)} for name, disks in backup.identity.disks.items())
+        if own.matches(backup.identity) and not has_lost:
             return 0
         found = recoverable_in(ledgers_at(self._repository.destination, lambda _: None), [backup])
         last_ms = max([one.ledger.last_ms for one in found], default=0)
@@ -211,15 +217,25 @@ class Selection:
                 f"backup {one.name} has later writes, but may lack archived ones. For it alone, pass --name {one.name}"
             )
             if lacked:
-                problem = (
-                    f"backup {one.name} has later writes, but lacks bucket {', '.join(lacked)}. To get both, select "
-                    "that with --bucket in one run, and the other buckets in a second"
-                )
+                problem = f"backup {one.name} has later writes, but {self._two_runs(one, ledger, lacked)}"
             if self._purpose.cluster and not is_allowed:
                 older = f"--name {chosen.backup.name}{' --at latest' * bool(chosen.changes)}"
                 raise ConfigError(f"nothing was written: {problem}; to give up its writes, pass {older}")
             self._note(problem)
             return
+
+    def _two_runs(self, backup: Manifest, ledger: Ledger, lacked: list[str]) -> str:
+        """Return how to get the buckets that a later backup lacks, and all others."""
+        states = ledger.buckets_at(0, ledger.last_ms)
+        archived = {name for name, one in states.items() if one.options is not None}.difference(backup.dropped_buckets)
+        others = {*(self._buckets or archived | (backup.buckets.keys() - states.keys()))}.difference(lacked)
+        unsure = sorted(backup.buckets.keys() - others - {*lacked}) if not self._buckets else []
+        first, second = [" ".join(f"--bucket {name}" for name in sorted(names)) for names in (lacked, others)]
+        return (
+            f"lacks bucket {', '.join(lacked)}. To get both, run the command with `{first}`, and again with "
+            f"`{second}`. With await_restore, end with `crdtkv backup abandon`"
+            + (f". Add {', '.join(unsure)} only if created again since the archived drop" if unsure else "")
+        )
 
     def _warn_of_unreplicated(self, backup: Manifest, ledger: Ledger) -> None:
         """Say what is in neither a backup of some data centers nor an archive that ends before it."""
@@ -227,6 +243,15 @@ class Selection:
             self._note(
                 f"writes made in {', '.join(others)} after {shown_time(ledger.until_ms)} are missing, unless they had "
                 f"been replicated to {', '.join(backup.complete_datacenters)} before the backup"
+            )
+
+    def _name_other_sides(self, chosen: Manifest, backups: list[Manifest]) -> None:
+        """Point to the newest backup of each data center that the chosen one omits."""
+        newest = {name: one.name for one in backups for name in one.complete_datacenters}
+        for name in sorted(newest.keys() - chosen.complete_datacenters) if self._purpose.rebuilds else ():
+            self._note(
+                f"backup {chosen.name} does not cover {name}. If {name} was already cut off at the time of backup "
+                f"{newest[name]}, restore that one too"
             )
 
     def _before_forks(self, found: list[Recoverable]) -> list[Recoverable]:

@@ -247,7 +247,7 @@ def test_a_later_backup_that_lacks_a_bucket_is_neither_passed_over_nor_taken_for
         selection = Selection(repository, buckets, REBUILDING, print)
         return selection.at(selection.backups_for(None, None), None, False)
 
-    with pytest.raises(ConfigError, match=f"{later.name} has later writes, but lacks bucket far"):
+    with pytest.raises(ConfigError, match=f"{later.name} has later writes, but .*`--bucket far`.*`--bucket orders`"):
         chosen()
     assert (chosen("far").backup.name, chosen("orders").backup.name) == ("at1", later.name)
     assert since == 4 or chosen("orders").changes.from_ms <= ms(since)
@@ -292,6 +292,18 @@ def test_a_rebuild_from_a_backup_alone_learns_of_the_archive(stored):
     repository = stored(of(REAL, 1), ledger=archived(2, identity=REAL))
     found = [Selection(repository, (), one, print).archived_after(of(REAL, 1)) for one in (REBUILDING, READING)]
     assert found == [ms(2), 0]
+
+
+def test_so_does_a_restore_into_a_cluster_that_has_lost_only_some_disks(stored):
+    repository = stored(of(REAL, 1), ledger=archived(2, identity=REAL))
+    purpose = Purpose(cluster("abyz", "main:1", "1"), rebuilds=True)
+    assert Selection(repository, (), purpose, print).archived_after(of(REAL, 1)) == ms(2)
+
+
+def test_the_latest_backup_of_one_data_center_names_that_of_another(stored, capsys):
+    both = of(REAL, 1).model_copy(update={"datacenters": ["eu", "us"], "complete_datacenters": ["eu", "us"]})
+    assert latest(stored(both, of(REAL, 2)), REBUILDING) == "at2"
+    assert "does not cover us. If us was already cut off at the time of backup at1" in capsys.readouterr().out
 
 
 def test_an_archive_of_0_5_0_serves_each_cluster_that_it_has_followed_and_no_rehearsal(stored):
