@@ -6,9 +6,6 @@ documents, which name every disk. The file holds a fingerprint of all that. It i
 if a data center may have gone back to snapshots since (`witnesses`).
 
 The file is only a shortcut. If it is missing, damaged or cannot be written, a restore sends everything.
-
-An empty file beside it says that the cluster had older data (`leftovers`), which the next attempt may no longer see.
-Another says that the restore followed one in a distant data center, which it cannot see once it has served the buckets.
 """
 
 import contextlib
@@ -33,6 +30,28 @@ def state_directory() -> Path:
     return Path(home) / "crdtkv" / "restores"
 
 
+class Marker:
+    """An empty file that keeps a finding for the next attempt, which may no longer be able to make it."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self.is_set = os.path.exists(path)
+
+    def set(self) -> None:
+        """Note the finding; if the file cannot be written, only for this attempt."""
+        if not self.is_set:
+            self.is_set = True
+            with contextlib.suppress(OSError):
+                self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                self._path.touch()
+
+    def clear(self) -> None:
+        """Forget it."""
+        self.is_set = False
+        with contextlib.suppress(OSError):
+            self._path.unlink()
+
+
 class RestoreProgress:
     """The progress of one restore. `what` identifies its copies and selection, and `tell` takes notes for the user."""
 
@@ -50,10 +69,10 @@ class RestoreProgress:
         #: By the number of a page that is done out of turn: where to continue once all before it are done.
         self._ahead: dict[int, bytes] = {}
         self._has_failed = False
-        self._marker = self._path.with_suffix(".older")
-        self.has_met_older_data = os.path.exists(self._marker)
-        self._later_marker = self._path.with_suffix(".later")
-        self.is_later_run = os.path.exists(self._later_marker)
+        #: The cluster had an earlier version of a key (`leftovers`), and the user has yet to be told.
+        self.older_data = Marker(self._path.with_suffix(".older"))
+        #: A distant data center has had its turn, which no longer shows once the buckets serve.
+        self.later_run = Marker(self._path.with_suffix(".later"))
 
     @property
     def is_saved(self) -> bool:
@@ -106,37 +125,10 @@ class RestoreProgress:
             self._can_save = False
             self._tell(f"{self._path.parent}: {error.strerror}: to be able to resume, set XDG_STATE_HOME")
 
-    def note_older_data(self) -> None:
-        """Remember that the cluster had an earlier version of a key."""
-        if not self.has_met_older_data:
-            self.has_met_older_data = True
-            _touch(self._marker)
-
-    def forget_older_data(self) -> None:
-        """Note that the user has been told."""
-        with contextlib.suppress(OSError):
-            self._marker.unlink()
-
-    def note_later_run(self) -> None:
-        """Remember that another data center has had its turn."""
-        self.is_later_run = True
-        _touch(self._later_marker)
-
-    def forget_later_run(self) -> None:
-        """Note that the command has come to its end."""
-        with contextlib.suppress(OSError):
-            self._later_marker.unlink()
-
     def finish(self) -> None:
         """Forget the progress: the next restore sends everything."""
         with contextlib.suppress(OSError):
             self._path.unlink()
-
-
-def _touch(marker: Path) -> None:
-    with contextlib.suppress(OSError):
-        marker.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        marker.touch()
 
 
 def fingerprint(document: object) -> str:

@@ -132,7 +132,7 @@ class Restore:
 
         async def restore(page: Page) -> None:
             number = progress.page_begun()
-            await self._restore_page(page, progress.note_older_data)
+            await self._restore_page(page, progress.older_data.set)
             progress.page_done(number, page.next_start, self._tally.counts["failed"] > 0)
 
         start = progress.begin([client.topology for client in self._clients.values()], self._placements, witnesses)

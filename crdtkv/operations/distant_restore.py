@@ -114,9 +114,9 @@ class DistantRestore:
 
         shared = self._shared(placements, clients)
         if any(self._turn_elsewhere(name, placements, self._at_first, clients) for name in shared):
-            noted.note_later_run()
+            noted.later_run.set()
         await self.compare(clients)
-        if lacking := await self._lacking(read, placements, since, merges_all, noted.is_later_run, clients):
+        if lacking := await self._lacking(read, placements, since, merges_all, noted.later_run.is_set, clients):
             await self._stop_serving(lacking, placements, backup, clients)
             await self.compare(clients)
         return read

@@ -13,7 +13,7 @@ from crdtkv.backup import backup_files, key_lives, later_writes, pruning, select
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.needed_keys import NeededKeys
 from crdtkv.backup.recovery import Recoverable
-from crdtkv.backup.restore_progress import RestoreProgress
+from crdtkv.backup.restore_progress import Marker
 from crdtkv.backup.selection import Selection
 from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.server.backups import Backups
@@ -112,7 +112,7 @@ def distant_datacenter_keeps_serving():
 
 
 def interrupted_later_run_begins_as_the_first():
-    return replaced(RestoreProgress, "note_later_run", lambda self: setattr(self, "is_later_run", True))
+    return replaced(Marker, "set", lambda self: setattr(self, "is_set", True))
 
 
 #: By bug: its scenes, and how the name of a check that finds it may begin.

@@ -154,14 +154,14 @@ def restore(
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
                 if _has_earlier_horizon(statuses, since):
-                    noted.note_older_data()
+                    noted.older_data.set()
                 await work.resume(read, noted, witnesses := witnesses_in(statuses))
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
                 check_same_disks(disks_in(statuses), witnesses, await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
-                if noted.has_met_older_data and since.forgotten_ms:
+                if noted.older_data.is_set and since.forgotten_ms:
                     await _list_leftovers(backup, since.forgotten_ms, os.fsencode(prefix), placements, clients)
-                noted.forget_older_data()
+                noted.older_data.clear()
                 return work.set_aside
 
             set_aside = _run(cluster, datacenters, restore_keys)
@@ -169,7 +169,7 @@ def restore(
         _note_outdated(outdated, _run(cluster, datacenters, find_outdated))  # collection has gone on meanwhile
     _report(json_output, time.monotonic() - began, tally, set_aside, outdated)
     listed.forget()
-    noted.forget_later_run()
+    noted.later_run.clear()
     if not is_done:
         raise typer.Exit(EXIT_NO)
 
