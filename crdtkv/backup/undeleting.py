@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
+from crdtkv.backup.listed_keys import UnfinishedKeys
 from crdtkv.backup.undo_commit import GuardedCommit
 from crdtkv.backup.undo_content import Content, Place, content_at, content_of
 from crdtkv.backup.undo_index import temporary_index
@@ -74,13 +75,15 @@ class Undelete:
     """One run. `by_type` counts the outcomes of each type, and `examples` has the first keys of each outcome.
 
     `tell` gets a line for each key that may differ from what was asked. After cancellation some keys may be partly
-    written; a new run completes or lists them. `tell_next` gets a line before each write that it could not judge again.
+    written. A new run completes those that are `unfinished`, and lists the others. `tell_next` gets a line before each
+    write that it could not judge again.
     """
 
     def __init__(
         self,
         target: Target,
         tally: Tally,
+        unfinished: UnfinishedKeys,
         tell: Callable[[str], None],
         is_dry: bool,
         overwrites: bool = False,
@@ -88,6 +91,7 @@ class Undelete:
     ) -> None:
         self._target = target
         self._tally = tally
+        self._unfinished = unfinished
         self._tell = tell
         self._tell_next = tell_next
         self._is_dry = is_dry
@@ -106,7 +110,9 @@ class Undelete:
         """Bring back or overwrite the keys of a backup."""
 
         def rule(key: Key, stored: Entry, now: Reading) -> Verdict:
-            return (overwritten if self._overwrites else undeleted)(self._saved(stored), now.content, _is_big(key))
+            if self._overwrites:
+                return overwritten(self._saved(stored), now.content, _is_big(key))
+            return undeleted(self._saved(stored), now.content, _is_big(key), key in self._unfinished)
 
         await self._apply(_Job(key, partial(rule, key, one), one.size) for _, key, one in self._unexpired(entries))
         await self._settle_all()
@@ -169,6 +175,8 @@ class Undelete:
         except CrdtkvError as error:
             self._fail(result.key, error)
             return
+        if not self._is_dry:
+            self._unfinished.end(result.key)
         if result.written:
             self._unsettled.append((time.monotonic() + SETTLE_S, result))
         elif result.outcome:
@@ -194,12 +202,16 @@ class Undelete:
             self._tell_next(f"uncertain: {result.key!r}: undone, but may have changed outside the period")
         writes = writes_for(now.ref, now.entry, now.content, wanted)
         commit = GuardedCommit(now.ref, now.entry, writes, now.decider, insists)
-        may_be_applied = True
+        may_be_applied, was_unfinished = True, result.key in self._unfinished
+        if len(writes) > 1:
+            self._unfinished.begin(result.key)
         try:
             if not await commit.send():
                 result.kept = "a node is too old for sketches"
         except GuardFailed:
             may_be_applied = bool(commit.dots)
+            if not (may_be_applied or was_unfinished):
+                self._unfinished.end(result.key)
             return False
         finally:
             if may_be_applied:
@@ -282,7 +294,8 @@ def _outcome(key: Key, now: Content, wanted: Content) -> str:
     if not wanted.parts:
         return "removed"
     only_adds = not wanted.differences(now) & now.parts.keys() and is_same(now.cutoff, wanted.cutoff)
-    return "written" if (_is_big(key) and only_adds) or not undeleted(wanted, now, False).kept else "overwritten"
+    completes = not undeleted(wanted, now, is_big=False, is_unfinished=True).kept
+    return "written" if (_is_big(key) and only_adds) or completes else "overwritten"
 
 
 def _is_big(key: Key) -> bool:

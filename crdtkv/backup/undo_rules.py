@@ -46,22 +46,24 @@ class History(NamedTuple):
         return self.start.size + self.after_start.size + self.end.size + self.after_end.size
 
 
-def undeleted(good: Content, now: Content, is_big: bool) -> Verdict:
-    """Bring back a key that is absent, or as an interrupted run left it: a part of `good`, all written since.
+def undeleted(good: Content, now: Content, is_big: bool, is_unfinished: bool = False) -> Verdict:
+    """Bring back a key that is absent, or complete one that an interrupted run has left `is_unfinished`.
 
     A key of a big collection also comes back around newer members.
     """
     if now.equals(good):
         return Verdict(now)
+    if not now.parts:
+        return Verdict(good)
     if any(part.writes & good.parts[place].writes for place, part in now.parts.items() if place in good.parts):
         return Verdict(now, "changed since")
-    others = {place for place in now.parts if not _is_begun(place, now, good)}
-    if not others:
-        return Verdict(good)
+    if is_unfinished and all(_is_begun(place, now, good) for place in now.parts):
+        return Verdict(good, doubt="completed after an interruption, which undoes any remove in between")
     if not is_big:
         return Verdict(now, "changed since")
-    kept = [_line(place, was=good, now=now) for place in sorted(others & good.parts.keys())]
-    return Verdict(_mixed(now, good, good.parts.keys() - others, now.cutoff), "; ".join(kept))
+    changed = now.differences(good) & now.parts.keys() & good.parts.keys()
+    kept = [_line(place, was=good, now=now) for place in sorted(changed)]
+    return Verdict(_mixed(now, good, good.parts.keys() - now.parts.keys(), now.cutoff), "; ".join(kept))
 
 
 def overwritten(good: Content, now: Content, is_big: bool) -> Verdict:

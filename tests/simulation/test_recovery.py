@@ -15,6 +15,7 @@ from crdtkv.backup.needed_keys import NeededKeys
 from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.restore_progress import Marker
 from crdtkv.backup.selection import Selection
+from crdtkv.backup.undo_rules import undeleted
 from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.server.backups import Backups
 from crdtkv.sim.world import host
@@ -115,6 +116,13 @@ def interrupted_later_run_begins_as_the_first():
     return replaced(Marker, "set", lambda self: setattr(self, "is_set", True))
 
 
+def changed_key_is_taken_for_an_unfinished_one():
+    def rule(good, now, is_big, is_unfinished):
+        return undeleted(good, now, is_big, True)._replace(doubt="")
+
+    return replaced(undeleting, "undeleted", rule)
+
+
 #: By bug: its scenes, and how the name of a check that finds it may begin.
 BUGS = {
     lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
@@ -134,6 +142,7 @@ BUGS = {
     backlog_is_replayed_across_the_horizon: (["partition"], "restore --at latest"),
     replaced_disk_returns_after_a_restore: (["lost_datacenter"], "return of an old disk"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
+    changed_key_is_taken_for_an_unfinished_one: (["revocation"] * 2, "undelete"),
     distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
     interrupted_later_run_begins_as_the_first: (["separate_networks"], "progress"),
 }
@@ -147,6 +156,7 @@ FIRST_SEEDS = {
 }
 #: These take several coincidences, so their scenes are named at night too.
 RAREST = {
+    changed_key_is_taken_for_an_unfinished_one,
     interrupted_later_run_begins_as_the_first,
     restart_ends_a_backlog,
     later_backup_is_taken_to_have_the_backlog,

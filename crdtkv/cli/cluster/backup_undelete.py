@@ -16,7 +16,7 @@ from typing import Annotated, TypeVar
 import typer
 
 from crdtkv.archive.identity import Identity
-from crdtkv.backup.listed_keys import ListedKeys
+from crdtkv.backup.listed_keys import ListedKeys, UnfinishedKeys
 from crdtkv.backup.restore_progress import state_directory
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.backup.undo_target import Target
@@ -89,12 +89,13 @@ def undelete(
     logging.getLogger("crdtkv.client").addFilter(_concerns_operators)
     listed = ListedKeys(state_directory(), cluster, ["undelete", bucket, prefix], complain)
     listed.repeat()
+    unfinished = UnfinishedKeys(state_directory(), cluster, ["undelete", bucket, prefix])
 
     async def run(is_dry: bool, tell: Callable[[str], None], target: Target) -> tuple[Undelete, Tally, bool]:
         await _probe(target, start, needs_all=until is not None and not allow_incomplete)
         with progress_bar("comparing" if is_dry else "writing") as progress:
             tally = Tally(progress)
-            work = Undelete(target, tally, tell, is_dry, overwrite, listed.keep)
+            work = Undelete(target, tally, unfinished, tell, is_dry, overwrite, listed.keep)
             await act(work)
         return work, tally, rolls_back and not target.lists_all
 
@@ -121,13 +122,14 @@ def undelete(
             if not yes:
                 _confirm(count)
             began = time.monotonic()
-            with contextlib.closing(listed):
+            with contextlib.closing(listed), contextlib.closing(unfinished):
                 work, tally, is_incomplete = _with_target(config, dc, described, partial(run, False, complain))
             counts = {**tally.counts, **_optional(tally)}
             report(json_output, time.monotonic() - began, counts, uncertain=work.uncertain, dry_run=False)
     exit_on_failures(tally)
     if not dry_run:
         listed.forget()
+        unfinished.forget()
     if is_incomplete:
         complain("a data center could not be searched for newer keys: run the command again when it can be reached")
         raise typer.Exit(0 if allow_incomplete else EXIT_NO)

@@ -66,18 +66,28 @@ class Applications:
         self._machine.until(lambda: self._writing and f"writing {self._writing}", every_s=0.02)
 
     def write(self, key, deletes=False):
+        self._start(key, self._steps(key, deletes))
+
+    def revoke(self, key):
+        """Remove one member of a set, and add the others again."""
+        handle = self.clients[self.home_of(key)].bucket(key.bucket).of_type(key.type, key.name)
+        first, *others = sorted(self._model.histories[key][-1].states[0] or ["nobody"])
+        steps = [(functools.partial(handle.add, one), lambda state, one=one: state | {one: True}) for one in others]
+        self._start(key, [(lambda: handle.remove(first), _without(first)), *steps])
+
+    def _start(self, key, steps):
         if key not in self._writing and key not in self.retired:
             self._writing.add(key)
-            self._machine.loop.create_task(self._write(key, deletes)).add_done_callback(asyncio.Task.result)
+            self._machine.loop.create_task(self._write(key, steps)).add_done_callback(asyncio.Task.result)
 
     def _next(self):
         if self.busy:
             self.write(self._random.choice(self.busy), deletes=self._random.random() < 0.1)
         self._machine.loop.call_later(self._random.uniform(0, PAUSE_S), self._next)
 
-    async def _write(self, key, deletes):
+    async def _write(self, key, steps):
         try:
-            for call, effect in self._steps(key, deletes):
+            for call, effect in steps:
                 await self._enter(key, call, effect)
         except CrdtkvError:
             pass
@@ -137,8 +147,12 @@ class Applications:
         members = visible(self._model.histories[key][-1].states[0], self._machine.now_s)
         if members and key.bucket != "sessions" and self._random.random() < 0.4:
             name = self._random.choice(sorted(members))
-            return lambda: handle.remove(name), lambda state: {one: True for one in state if one != name}
+            return lambda: handle.remove(name), _without(name)
         return lambda: handle.add(f"m{number}"), lambda state: state | {f"m{number}": True}
+
+
+def _without(member):
+    return lambda state: {one: True for one in state if one != member}
 
 
 @functools.cache

@@ -202,6 +202,9 @@ class Story:
 
     def bad_deploy(self):
         bucket, random = self.random.choice(BUCKETS), self.random
+        if random.random() < 0.15:
+            self.revocation()
+            return
         source, window = self._source(is_for_later=True)
         if random.random() < 0.3:  # the damage is still on its way during the undo
             stream = random.choice([*self.site.nats.streams.values()])
@@ -220,6 +223,17 @@ class Story:
         self.applications.busy = [key for key in self.applications.keys if key.bucket == bucket]
         self.machine.sleep(random.uniform(0, 2))
         self.oracle.undelete(bucket, source, window, **how, **self._interruption())
+
+    def revocation(self):
+        """Bring back deleted keys beside sets that have lost a member on purpose, and look partly brought back."""
+        self._work()
+        source, window = self._source(is_recent=True, is_for_later=True)
+        self._hold()
+        for key in self.applications.keys:
+            if key.bucket == "carts" and key.type.endswith("set"):
+                self.applications.revoke(key)
+        self.applications.finish_writes()
+        self.oracle.undelete("carts", source, window, **self._interruption())
 
     def needless_restore(self):
         """Restore into a cluster that has lost nothing: only a key that the command lists may change."""

@@ -3,13 +3,17 @@
 import asyncio
 import itertools
 import random
+import tempfile
 import time
+from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 import crdtkv
 from crdtkv.backup import undeleting
+from crdtkv.backup.listed_keys import UnfinishedKeys
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.backup.undo_commit import GuardedCommit
 from crdtkv.backup.undo_index import temporary_index
@@ -32,6 +36,7 @@ class Operator:
     """Takes the place of the command, and of its backups."""
 
     def __init__(self, **clients):
+        self.state = tempfile.TemporaryDirectory()
         self.clients, self.kv, self.known, self.lines = clients, next(iter(clients.values())), set(), []
 
     async def save(self):
@@ -44,9 +49,10 @@ class Operator:
         tally, self.lines, self.for_next = Tally(), [], []
         target = Target(self.clients, await self.kv.describe_bucket("default"))
         await target.probe(b"")
-        await getattr(Undelete(target, tally, self.lines.append, is_dry, overwrites, self.for_next.append), method)(
-            *arguments
-        )
+        cluster = SimpleNamespace(cluster="test", nodes=[])
+        with closing(UnfinishedKeys(Path(self.state.name), cluster, "undo")) as unfinished:
+            work = Undelete(target, tally, unfinished, self.lines.append, is_dry, overwrites, self.for_next.append)
+            await getattr(work, method)(*arguments)
         assert not tally.failures
         self.lines.sort()
         return {outcome: count for outcome, count in tally.counts.items() if count}
@@ -441,6 +447,26 @@ async def test_a_busy_member_stays_and_does_not_hold_up_the_others(kv, operator,
     assert await board.value() == {"busy": 2, "quiet": 50}
 
 
+async def test_a_key_that_only_looks_partly_brought_back_is_kept_and_listed(kv, operator):
+    await kv.set("roles").add("admin", "user")
+    await kv.map("profile").update(put={"name": "Ada", "card": "4111"})
+    await kv.set("lasting").add("a")
+    await kv.set("lasting").expire(9000)
+    unseen = (await kv.entry("siblings")).context
+    for value in "AB":
+        await kv.put("siblings", value, context=unseen)
+    good = await operator.save()
+    await kv.set("roles").remove("admin")
+    await kv.set("roles").add("user")
+    await kv.map("profile").update(put={"name": "Ada"}, delete=["card"])
+    await kv.set("lasting").delete()
+    await kv.set("lasting").add("a")
+    await kv.put("siblings", "A")
+    assert await operator.undo("run", good) == {"kept": 4}
+    assert operator.listed == ["map/profile", "register/siblings", "set/lasting", "set/roles"]
+    assert await kv.set("roles").members() == {"user"}
+
+
 class Killed(Exception):
     pass
 
@@ -483,7 +509,8 @@ async def test_an_interrupted_key_expires_and_a_second_run_completes_it(kv, oper
             await (operator.revert(saved, bad) if has_window else operator.undo("run", saved))
             after = await handle.entry()
             # The first run sets the expiry repeatedly, which the second cannot tell from removes.
-            lines = [line for line in operator.lines if not (has_window and "brought back" in line)]
+            doubt = "brought back" if has_window else "completed after an interruption" if was_killed else "no doubt"
+            lines = [line for line in operator.lines if doubt not in line]
             assert (after.value, lines) == (before.value, []), (kind, writes)
             assert await cutoff_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), kind
             if not was_killed:
