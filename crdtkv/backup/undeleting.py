@@ -4,7 +4,8 @@ Each key is read (`undo_target`), judged (`undo_rules`), and written if it is st
 
 No guard stops an application that has read the damage, and writes it back afterward or in another data center. So a key
 is read again `SETTLE_S` after all data centers have its write, and only then counted. If others have changed the same
-parts, it is `contested`, unless they did so by conditional writes that follow ours.
+parts, it is `contested`, unless they did so by conditional writes that follow ours. A remove that has lost to our write
+shows only in the context, and not what it named; the undo of a window lists such a key as `uncertain`.
 
 A dry run makes the same decisions, and writes nothing.
 """
@@ -19,7 +20,7 @@ from typing import NamedTuple
 
 from crdtkv.backup.listed_keys import UnfinishedKeys
 from crdtkv.backup.undo_commit import GuardedCommit
-from crdtkv.backup.undo_content import Content, Place, content_at, content_of
+from crdtkv.backup.undo_content import Content, Place, content_at, content_of, has_traceless_rival
 from crdtkv.backup.undo_index import temporary_index
 from crdtkv.backup.undo_rules import History, Verdict, overwritten, reverted, undeleted
 from crdtkv.backup.undo_target import Reading, Target
@@ -64,9 +65,10 @@ class _Result:
     kept: str = ""
     doubt: str = ""
     written: dict[Place, tuple[object, Expiry] | None] = field(default_factory=dict)
-    #: The writes that were read or made, and the actor whose later ones are known to follow them.
+    #: The writes that were read or made, the actor whose later ones are known to follow them, and the last one made.
     seen: CausalContext = EMPTY
     decider: Actor | None = None
+    last: Dot | None = None
     #: What it takes to read the key again.
     memory: int = 0
 
@@ -96,6 +98,7 @@ class Undelete:
         self._tell_next = tell_next
         self._is_dry = is_dry
         self._overwrites = overwrites
+        self._keeps_removes = False
         self._retries = Retries()
         self._workers = 4 * WORKERS if target.is_shared else WORKERS  # most of them wait for a distant data center
         #: The keys that were written in the last `SETTLE_S`, each with the time of its check.
@@ -140,6 +143,7 @@ class Undelete:
         def rule(key: Key, history: History, now: Reading) -> Verdict:
             return reverted(history, end_s, now.content, now.entry.context.seen, cluster_time.now_s(), _is_big(key))
 
+        self._keeps_removes = True
         await self._apply(_Job(key, partial(rule, key, history), history.size) for key, history in histories)
         await self._settle_all()
 
@@ -229,6 +233,7 @@ class Undelete:
             result.written[place] = None if part is None else (part.value, part.expiry)
         result.memory = _memory_of(wanted)
         result.seen = now.entry.context.seen.merge(CausalContext(cloud=dots))
+        result.last = dots[-1] if dots else None
         result.decider = now.decider if len(dots) == 1 else None
 
     async def _settle_all(self) -> None:
@@ -252,7 +257,11 @@ class Undelete:
             seen = entry.context.seen
             if others := [actor for actor in writers_in(seen) if seen.highest(actor) > result.seen.highest(actor)]:
                 return others == [result.decider]
-        parts, soon_s = content_of(entry.state, entry.expiries, None).parts, cluster_time.now_s() + TOLERANCE_S
+        now = content_of(entry.state, entry.expiries, None)
+        parts, soon_s = now.parts, cluster_time.now_s() + TOLERANCE_S
+        may_be_removed = self._keeps_removes and any(result.written.values()) and not result.doubt
+        if may_be_removed and has_traceless_rival(result.seen, result.last, entry.context.seen, now):
+            result.doubt = "undone, but another client may have removed the same part meanwhile"
         return all(
             part is not None and part[0] == parts[place].value
             if place in parts

@@ -99,6 +99,17 @@ def traceless_writes(before: CausalContext, seen: CausalContext, now: Content) -
     return sum(max(0, seen.highest(actor) - before.highest(actor)) for actor in writers_in(seen)) - len(shown)
 
 
+def has_traceless_rival(known: CausalContext, last: Dot | None, seen: CausalContext, now: Content) -> bool:
+    """Return whether such a write, apart from the `known` ones, may not have seen our `last` one, if that is known.
+
+    The later dots of its actor are of that write, which may take several, or have seen it.
+    """
+    shown = {dot for part in now.parts.values() for dot in part.writes}
+    ends = {actor: seen.highest(actor) for actor in writers_in(seen)} | dict([last] if last else [])
+    dots = (Dot(actor, number + 1) for actor, end in ends.items() for number in range(known.vector[actor], end))
+    return any(dot not in known and dot not in shown for dot in dots)
+
+
 def _parts(path: FieldPath, state: Any, expiries: Expiries) -> Iterator[tuple[Place, Part]]:
     kind = state.type_tag
     if kind == "map":

@@ -436,6 +436,23 @@ async def test_a_key_with_a_concurrent_write_elsewhere_is_contested(crdtkv_clust
     assert operator.listed == [f"{kind}/k"]
 
 
+@pytest.mark.parametrize("is_elsewhere", [False, True])
+async def test_a_remove_that_loses_to_the_undo_is_listed(crdtkv_cluster, sides, meanwhile, is_elsewhere):
+    eu, us, operator = sides
+    roles = (us if is_elsewhere else eu).set("roles")
+    await eu.set("roles").add("admin", "user", consistency="EACH_QUORUM")
+    good = await operator.save()
+    await eu.set("roles").remove("admin", consistency="EACH_QUORUM")
+    meanwhile.append(lambda: roles.remove("admin"))
+    assert await operator.revert(good, await operator.save()) == {"overwritten": 1}
+    assert [line.split(": ")[:2] for line in operator.lines] == [["uncertain", "default/set/roles"]]
+
+    good = await operator.save()
+    await eu.set("roles").remove("admin", consistency="EACH_QUORUM")
+    meanwhile.append(lambda: roles.add("guest"))
+    assert (await operator.revert(good, await operator.save()), operator.lines) == ({"overwritten": 1}, [])
+
+
 @pytest.mark.parametrize("is_field", [False, True])
 async def test_a_busy_member_stays_and_does_not_hold_up_the_others(kv, operator, meanwhile, is_field):
     board = (kv.map("m") if is_field else kv).board("b")
