@@ -170,7 +170,10 @@ def choose(
         ConfigError: the time cannot be recovered.
     """
     if not found:
-        raise ConfigError("--at requires a complete backup and an archive that follows it: see `crdtkv backup follow`")
+        raise ConfigError(
+            "--at requires a complete backup and an archive that follows it, both of the same buckets: see "
+            "`crdtkv backup list` and `follow`"
+        )
     omitted = [one.omitted_at(one.ledger.last_ms if at_ms is None else at_ms, selected) for one in found]
     found = sorted((one for one, count in zip(found, omitted, strict=True) if count == min(omitted)), key=_end_of)
     spans = [span for one in found for span in one.spans]

@@ -302,7 +302,8 @@ class Selection:
                 f"{shown_time(exact_ms)} ({last.obstacle_after(exact_ms)}). To take all that it has, pass "
                 f"--allow-incomplete; to give up the later writes, pass --at {shown_time(exact_ms)}"
             )
-        self._note(f"the archive goes on to {until} with gaps: see --allow-incomplete")
+        rest = "but has no later write to these buckets" if self._purpose.cluster else "which --allow-incomplete reads"
+        self._note(f"the archive goes on to {until} with gaps, {rest}")
 
 
 def _may_lack_backlog(backup: Manifest, ledger: Ledger) -> bool:

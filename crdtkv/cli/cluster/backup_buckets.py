@@ -140,7 +140,9 @@ async def serve_again(
 
     await shut_out_old_disks(backup, clients)
     states = await change_restores(clients, change)
-    names = sorted({name for one in states for name in one.begun + one.unfilled})
+    names = sorted({name for one in states for name in one.begun})
+    if unfilled := sorted({name for one in states for name in one.unfilled}.difference(names)):
+        complain(f"refusing applications until filled by another data center, or restored: {', '.join(unfilled)}")
     names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
     if names:
         complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
