@@ -3,16 +3,21 @@
 `ListedKeys`: once a key is written, the next run no longer sees why it was in doubt.
 
 `UnfinishedKeys`: a key that a run has partly written looks just like one from which an application has removed parts.
+One that it has written, but not read again, may hide a concurrent write.
 """
 
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TextIO
+from typing import NamedTuple, TextIO
 
 from crdtkv.backup.restore_progress import fingerprint
 from crdtkv.config.model import ClusterConfig
 from crdtkv.ids import Key
+from crdtkv.storage.files import write_whole
+
+#: The file of unfinished keys is written anew when it has this many outdated lines.
+OUTDATED_LINES_MAX = 100_000
 
 
 class _Journal:
@@ -35,6 +40,7 @@ class _Journal:
         with contextlib.suppress(OSError):
             if self._file is not None:
                 self._file.close()
+        self._file = None
 
     def _lines(self) -> Iterator[str]:
         with contextlib.suppress(OSError), self._path.open(encoding="utf-8", errors="replace") as lines:
@@ -78,32 +84,55 @@ class ListedKeys(_Journal):
             self._tell(line)
 
 
+class Unfinished(NamedTuple):
+    """The number of `writes` that a key had had before an undo wrote it, and whether that may be incomplete."""
+
+    writes: int
+    is_partial: bool
+
+
 class UnfinishedKeys(_Journal):
-    """The keys of one bucket that are between their first and last write. Without the file, they look changed."""
+    """The keys of one bucket that an undo has begun to write, and has yet to check. The last line of a key counts."""
 
     suffix = ".unfinished"
 
     def __init__(self, directory: Path, cluster: ClusterConfig, task: object) -> None:
         super().__init__(directory, cluster, task)
-        self._names: set[str] = set()
+        self._keys: dict[str, Unfinished] = {}
+        self._line_count = 0
         for line in self._lines():
-            (self._names.add if line.startswith("+") else self._names.discard)(line[1:])
+            self._line_count += 1
+            match line.split():
+                case [name]:
+                    self._keys.pop(name, None)
+                case [name, writes, "partial" | "whole" as state] if writes.isdecimal():
+                    self._keys[name] = Unfinished(int(writes), state == "partial")
 
-    def __contains__(self, key: Key) -> bool:
-        return _name_of(key) in self._names
+    def get(self, key: Key) -> Unfinished | None:
+        """Return what this run or an earlier one has noted."""
+        return self._keys.get(_name_of(key))
 
-    def begin(self, key: Key) -> None:
-        """Note that the first write is about to be sent."""
-        if key not in self:
-            self._names.add(_name_of(key))
-            self._store(f"+{_name_of(key)}")
-
-    def end(self, key: Key) -> None:
-        """Note that the key has all of its writes, or none."""
-        if key in self:
-            self._names.remove(_name_of(key))
-            self._store(f"-{_name_of(key)}")
+    def note(self, key: Key, state: Unfinished | None) -> None:
+        """Keep the state of a key; None if it is finished."""
+        name = _name_of(key)
+        if state == self._keys.get(name):
+            return
+        if state is None:
+            del self._keys[name]
+        else:
+            self._keys[name] = state
+        self._store(_line_of(name, state))
+        self._line_count += 1
+        if self._line_count > len(self._keys) + OUTDATED_LINES_MAX:
+            self.close()
+            self._line_count = len(self._keys)
+            with contextlib.suppress(OSError):
+                write_whole(self._path, "".join(f"{_line_of(*one)}\n" for one in self._keys.items()))
 
 
 def _name_of(key: Key) -> str:
     return f"{key.type_tag}/{key.key.hex()}"
+
+
+def _line_of(name: str, state: Unfinished | None) -> str:
+    return name if state is None else f"{name} {state.writes} {'partial' if state.is_partial else 'whole'}"

@@ -4,8 +4,9 @@ Each key is read (`undo_target`), judged (`undo_rules`), and written if it is st
 
 No guard stops an application that has read the damage, and writes it back afterward or in another data center. So a key
 is read again `SETTLE_S` after all data centers have its write, and only then counted. If others have changed the same
-parts, it is `contested`, unless they did so by conditional writes that follow ours. A remove that has lost to our write
-shows only in the context, and not what it named; the undo of a window lists such a key as `uncertain`.
+parts, it is `contested`, unless they did so by conditional writes that follow ours. A write that has lost to ours may
+show only in the context, which does not say what it named. Such a key is `uncertain`, unless all changes are to be
+overwritten. So is one that an interrupted run did not read again, if it may have had another write than that run's.
 
 A dry run makes the same decisions, and writes nothing.
 """
@@ -18,9 +19,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from crdtkv.backup.listed_keys import UnfinishedKeys
+from crdtkv.backup.listed_keys import Unfinished, UnfinishedKeys
 from crdtkv.backup.undo_commit import GuardedCommit
-from crdtkv.backup.undo_content import Content, Place, content_at, content_of, has_traceless_rival
+from crdtkv.backup.undo_content import Content, Place, content_at, content_of, has_rival, writes_in
 from crdtkv.backup.undo_index import temporary_index
 from crdtkv.backup.undo_rules import History, Verdict, overwritten, reverted, undeleted
 from crdtkv.backup.undo_target import Reading, Target
@@ -64,6 +65,9 @@ class _Result:
     outcome: str = "unchanged"
     kept: str = ""
     doubt: str = ""
+    #: What an interrupted run has noted, and whether this one may have written anything, if only an expiry.
+    inherited: Unfinished | None = None
+    has_written: bool = False
     written: dict[Place, tuple[object, Expiry] | None] = field(default_factory=dict)
     #: The writes that were read or made, the actor whose later ones are known to follow them, and the last one made.
     seen: CausalContext = EMPTY
@@ -98,7 +102,6 @@ class Undelete:
         self._tell_next = tell_next
         self._is_dry = is_dry
         self._overwrites = overwrites
-        self._keeps_removes = False
         self._retries = Retries()
         self._workers = 4 * WORKERS if target.is_shared else WORKERS  # most of them wait for a distant data center
         #: The keys that were written in the last `SETTLE_S`, each with the time of its check.
@@ -115,7 +118,8 @@ class Undelete:
         def rule(key: Key, stored: Entry, now: Reading) -> Verdict:
             if self._overwrites:
                 return overwritten(self._saved(stored), now.content, _is_big(key))
-            return undeleted(self._saved(stored), now.content, _is_big(key), key in self._unfinished)
+            begun = self._unfinished.get(key)
+            return undeleted(self._saved(stored), now.content, _is_big(key), bool(begun and begun.is_partial))
 
         await self._apply(_Job(key, partial(rule, key, one), one.size) for _, key, one in self._unexpired(entries))
         await self._settle_all()
@@ -143,7 +147,6 @@ class Undelete:
         def rule(key: Key, history: History, now: Reading) -> Verdict:
             return reverted(history, end_s, now.content, now.entry.context.seen, cluster_time.now_s(), _is_big(key))
 
-        self._keeps_removes = True
         await self._apply(_Job(key, partial(rule, key, history), history.size) for key, history in histories)
         await self._settle_all()
 
@@ -170,6 +173,7 @@ class Undelete:
         await for_each_within(jobs, handle, self._workers, memory_of)
 
     async def _handle(self, result: _Result, rule: _Rule) -> None:
+        result.inherited = self._unfinished.get(result.key)
         try:
             for left in reversed(range(ATTEMPTS)):
                 if await self._retries.run(partial(self._attempt, result, rule, self._overwrites and not left)):
@@ -179,9 +183,9 @@ class Undelete:
         except CrdtkvError as error:
             self._fail(result.key, error)
             return
-        if not self._is_dry:
-            self._unfinished.end(result.key)
-        if result.written:
+        if result.has_written:
+            if (begun := self._unfinished.get(result.key)) and result.outcome != "contested":
+                self._unfinished.note(result.key, begun._replace(is_partial=False))
             self._unsettled.append((time.monotonic() + SETTLE_S, result))
         elif result.outcome:
             self._count(result)
@@ -193,10 +197,13 @@ class Undelete:
         now = await self._target.read(result.key)
         result.memory = _memory_of(now.content)
         self._read_bytes += (result.memory - self._read_bytes) // 8
-        wanted, result.kept, result.doubt = rule(now)
+        wanted, result.kept, doubt = rule(now)
+        result.doubt = doubt or (result.doubt if result.has_written else "")
+        seen = now.entry.context.seen
+        if result.inherited and writes_in(seen) > result.inherited.writes + 1 and not self._overwrites:
+            result.doubt = result.doubt or "an interrupted run did not check it for concurrent writes"
         if wanted.equals(now.content):
-            seen = now.entry.context.seen
-            for actor in writers_in(seen)[:1] if result.written else ():  # an earlier attempt may have failed at this
+            for actor in writers_in(seen)[:1] if result.has_written else ():  # an earlier attempt may have failed here
                 await self._target.spread(now.ref, Dot(actor, seen.highest(actor)))
             return True
         if self._is_dry:
@@ -206,16 +213,16 @@ class Undelete:
             self._tell_next(f"uncertain: {result.key!r}: undone, but may have changed outside the period")
         writes = writes_for(now.ref, now.entry, now.content, wanted)
         commit = GuardedCommit(now.ref, now.entry, writes, now.decider, insists)
-        may_be_applied, was_unfinished = True, result.key in self._unfinished
-        if len(writes) > 1:
-            self._unfinished.begin(result.key)
+        may_be_applied, earlier = True, self._unfinished.get(result.key)
+        begun = earlier or Unfinished(writes_in(seen), False)
+        self._unfinished.note(result.key, begun._replace(is_partial=begun.is_partial or len(writes) > 1))
         try:
             if not await commit.send():
                 result.kept = "a node is too old for sketches"
         except GuardFailed:
             may_be_applied = bool(commit.dots)
-            if not (may_be_applied or was_unfinished):
-                self._unfinished.end(result.key)
+            if not may_be_applied:
+                self._unfinished.note(result.key, earlier)
             return False
         finally:
             if may_be_applied:
@@ -226,13 +233,15 @@ class Undelete:
         return not wanted.parts or now.content.cutoff is None or is_same(now.content.cutoff, wanted.cutoff)
 
     def _note(self, result: _Result, now: Reading, wanted: Content, dots: list[Dot]) -> None:
-        if not result.written:
-            result.outcome = _outcome(result.key, now.content, wanted)
+        if not result.has_written or result.key.type_tag in REPLACED_WHOLE:  # else a rival may hide in the new reading
+            result.seen = now.entry.context.seen
+        if not result.has_written:
+            result.outcome, result.has_written = _outcome(result.key, now.content, wanted), True
         for place in wanted.differences(now.content):
             part = wanted.parts.get(place)
             result.written[place] = None if part is None else (part.value, part.expiry)
         result.memory = _memory_of(wanted)
-        result.seen = now.entry.context.seen.merge(CausalContext(cloud=dots))
+        result.seen = result.seen.merge(CausalContext(cloud=dots))
         result.last = dots[-1] if dots else None
         result.decider = now.decider if len(dots) == 1 else None
 
@@ -249,6 +258,8 @@ class Undelete:
             self._fail(result.key, error)
         else:
             self._count(result)
+            if result.outcome != "contested" and not result.doubt:  # otherwise a repeated run must list it too
+                self._unfinished.note(result.key, None)
 
     async def _holds(self, result: _Result) -> bool:
         """Return whether the written parts are as they were written, or are known to build on that."""
@@ -257,11 +268,11 @@ class Undelete:
             seen = entry.context.seen
             if others := [actor for actor in writers_in(seen) if seen.highest(actor) > result.seen.highest(actor)]:
                 return others == [result.decider]
-        now = content_of(entry.state, entry.expiries, None)
-        parts, soon_s = now.parts, cluster_time.now_s() + TOLERANCE_S
-        may_be_removed = self._keeps_removes and any(result.written.values()) and not result.doubt
-        if may_be_removed and has_traceless_rival(result.seen, result.last, entry.context.seen, now):
-            result.doubt = "undone, but another client may have removed the same part meanwhile"
+        parts, soon_s = content_of(entry.state, entry.expiries, None).parts, cluster_time.now_s() + TOLERANCE_S
+        if result.key.type_tag not in REPLACED_WHOLE and not (self._overwrites or result.doubt):
+            others = (part for place, part in parts.items() if place not in result.written)
+            if has_rival(result.seen, result.last, entry.context.seen, others):
+                result.doubt = "a write of another client at the same time may have been lost"
         return all(
             part is not None and part[0] == parts[place].value
             if place in parts

@@ -4,7 +4,7 @@ A *part* is a member of a set or board, or any other value, in the key itself or
 register are one part.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from crdtkv.causality.context import CausalContext
@@ -99,15 +99,20 @@ def traceless_writes(before: CausalContext, seen: CausalContext, now: Content) -
     return sum(max(0, seen.highest(actor) - before.highest(actor)) for actor in writers_in(seen)) - len(shown)
 
 
-def has_traceless_rival(known: CausalContext, last: Dot | None, seen: CausalContext, now: Content) -> bool:
-    """Return whether such a write, apart from the `known` ones, may not have seen our `last` one, if that is known.
+def has_rival(known: CausalContext, last: Dot | None, seen: CausalContext, others: Iterable[Part]) -> bool:
+    """Return whether a write may have been concurrent with ours, and shows in none of the parts that we left alone.
 
-    The later dots of its actor are of that write, which may take several, or have seen it.
+    We have read or made the `known` writes. Later dots of the actor of our `last` one belong to it, or have seen it.
     """
-    shown = {dot for part in now.parts.values() for dot in part.writes}
+    shown = {dot for part in others for dot in part.writes}
     ends = {actor: seen.highest(actor) for actor in writers_in(seen)} | dict([last] if last else [])
     dots = (Dot(actor, number + 1) for actor, end in ends.items() for number in range(known.vector[actor], end))
     return any(dot not in known and dot not in shown for dot in dots)
+
+
+def writes_in(seen: CausalContext) -> int:
+    """Count the writes of a context."""
+    return sum(map(seen.highest, writers_in(seen)))
 
 
 def _parts(path: FieldPath, state: Any, expiries: Expiries) -> Iterator[tuple[Place, Part]]:

@@ -8,6 +8,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -53,6 +54,8 @@ class Operator:
         with closing(UnfinishedKeys(Path(self.state.name), cluster, "undo")) as unfinished:
             work = Undelete(target, tally, unfinished, self.lines.append, is_dry, overwrites, self.for_next.append)
             await getattr(work, method)(*arguments)
+            if not is_dry:
+                unfinished.forget()
         assert not tally.failures
         self.lines.sort()
         return {outcome: count for outcome, count in tally.counts.items() if count}
@@ -436,21 +439,65 @@ async def test_a_key_with_a_concurrent_write_elsewhere_is_contested(crdtkv_clust
     assert operator.listed == [f"{kind}/k"]
 
 
-@pytest.mark.parametrize("is_elsewhere", [False, True])
-async def test_a_remove_that_loses_to_the_undo_is_listed(crdtkv_cluster, sides, meanwhile, is_elsewhere):
+#: The type, the good writes, the damage, and a write that loses to the undo.
+RACES = {
+    "remove": ("set", [("add", "admin", "user")], ("remove", "admin"), ("remove", "admin")),
+    "add": ("rwset", [("add", "user")], ("add", "x"), ("add", "x")),
+    "score": ("board", [("set", "a", 9)], ("set", "a", 0), ("set", "a", 5)),
+    "disable": ("flag", [("enable",)], ("disable",), ("disable",)),
+    "expire": ("set", [("add", "a"), ("expire", 5000)], ("expire", 9000), ("expire", 2000)),
+}
+
+
+async def before_a_race(race, cluster, operator, handle, meanwhile):
+    """Return the good and the damaged entries; a write of `handle` then precedes that of the undo unseen."""
+    _, good_writes, damage, rival = RACES[race]
+    saved = []
+    for writes in (good_writes, [damage]):
+        for name, *arguments in writes:
+            await getattr(handle, name)(*arguments, consistency="EACH_QUORUM")
+        saved.append(await operator.save())
+    cluster.hold()
+    meanwhile.append(lambda: getattr(handle, rival[0])(*rival[1:]))
+    return saved
+
+
+@pytest.mark.parametrize(("race", "side"), [*((race, "us") for race in RACES), ("remove", "eu"), ("expire", "eu")])
+async def test_a_write_that_loses_to_the_undo_is_listed(crdtkv_cluster, sides, meanwhile, race, side):
+    operator, kind = sides[2], RACES[race][0]
+    handle = operator.clients[side].of_type(kind, "k")
+    await operator.revert(*await before_a_race(race, crdtkv_cluster, operator, handle, meanwhile))
+    assert operator.listed == [f"{kind}/k"]
+
+
+async def test_a_concurrent_write_of_another_member_is_no_reason_for_doubt(sides, meanwhile):
     eu, us, operator = sides
-    roles = (us if is_elsewhere else eu).set("roles")
     await eu.set("roles").add("admin", "user", consistency="EACH_QUORUM")
     good = await operator.save()
     await eu.set("roles").remove("admin", consistency="EACH_QUORUM")
-    meanwhile.append(lambda: roles.remove("admin"))
-    assert await operator.revert(good, await operator.save()) == {"overwritten": 1}
-    assert [line.split(": ")[:2] for line in operator.lines] == [["uncertain", "default/set/roles"]]
-
-    good = await operator.save()
-    await eu.set("roles").remove("admin", consistency="EACH_QUORUM")
-    meanwhile.append(lambda: roles.add("guest"))
+    meanwhile.append(lambda: us.set("roles").add("guest"))
     assert (await operator.revert(good, await operator.save()), operator.lines) == ({"overwritten": 1}, [])
+
+
+async def test_a_race_that_an_interrupted_run_did_not_see_is_listed(crdtkv_cluster, sides, meanwhile, monkeypatch):
+    eu, us, operator = sides
+    await eu.put("quiet", 1)
+    good, _ = await before_a_race("remove", crdtkv_cluster, operator, us.set("k"), rivals := [])
+    await eu.delete("quiet")
+    bad = await operator.save()
+
+    async def send(commit):
+        if commit._ref.type_tag == "set":
+            await rivals.pop()()
+        return await Commit.send(commit)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(GuardedCommit, "send", send)
+        patched.setattr(undeleting, "SETTLE_S", 1000)
+        patched.setattr(Undelete, "_settle_all", mock.AsyncMock(side_effect=Killed))
+        with pytest.raises(Killed):
+            await operator.revert(good, bad)
+    assert (await operator.revert(good, bad), operator.listed) == ({"unchanged": 2}, ["set/k"])
 
 
 @pytest.mark.parametrize("is_field", [False, True])
@@ -526,8 +573,8 @@ async def test_an_interrupted_key_expires_and_a_second_run_completes_it(kv, oper
             await (operator.revert(saved, bad) if has_window else operator.undo("run", saved))
             after = await handle.entry()
             # The first run sets the expiry repeatedly, which the second cannot tell from removes.
-            doubt = "brought back" if has_window else "completed after an interruption" if was_killed else "no doubt"
-            lines = [line for line in operator.lines if doubt not in line]
+            lines = [line for line in operator.lines if not (has_window and "brought back" in line)]
+            lines = [line for line in lines if not (was_killed and " interrupt" in line)]
             assert (after.value, lines) == (before.value, []), (kind, writes)
             assert await cutoff_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), kind
             if not was_killed:

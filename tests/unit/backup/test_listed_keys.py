@@ -1,8 +1,10 @@
 from contextlib import closing
 from pathlib import Path
 
-from crdtkv.backup.listed_keys import ListedKeys
+from crdtkv.backup import listed_keys
+from crdtkv.backup.listed_keys import ListedKeys, Unfinished, UnfinishedKeys
 from crdtkv.config.loader import load
+from crdtkv.ids import Key
 
 CLUSTER = load(Path(__file__).parents[3] / "datacenters.yaml")
 
@@ -28,3 +30,19 @@ def test_a_line_that_cannot_be_kept_is_printed(tmp_path):
     told = []
     ListedKeys(tmp_path / "file", CLUSTER, "task", told.append).keep("a")
     assert told == ["a"]
+
+
+def test_the_file_of_unfinished_keys_keeps_only_their_last_states(tmp_path, monkeypatch):
+    monkeypatch.setattr(listed_keys, "OUTDATED_LINES_MAX", 10)
+    keys = [Key("carts", "set", b"%d \n" % number) for number in range(100)]
+    with closing(UnfinishedKeys(tmp_path, CLUSTER, "task")) as first:
+        for number, key in enumerate(keys):
+            first.note(key, Unfinished(number, True))
+            first.note(key, None if number % 40 else Unfinished(number, False))
+        first.note(keys[1], Unfinished(7, True))
+    (file,) = tmp_path.iterdir()
+    assert len(file.read_text().splitlines()) <= 14
+    with file.open("a") as torn:
+        torn.write("set/31200a 7 wh")
+    second = UnfinishedKeys(tmp_path, CLUSTER, "task")
+    assert [*filter(None, map(second.get, keys))] == [(0, False), (7, True), (40, False), (80, False)]
