@@ -1,18 +1,22 @@
-"""What a restore or an undo must remember of single keys until a run succeeds. The files have names, but no values.
+"""What a restore or an undo must remember of single keys until a run succeeds. The files have no values.
 
-`ListedKeys`: once a key is written, the next run no longer sees why it was in doubt.
+`ListedKeys`: once a key is written, the next run no longer sees why it was in doubt. Only this file has names.
 
 `UnfinishedKeys`: a key that a run has partly written looks just like one from which an application has removed parts.
 One that it has written, but not read again, may hide a concurrent write.
+
+`UncheckedPages`: the same for the keys that a restore has merged.
 """
 
 import contextlib
+import hashlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple, TextIO
 
 from crdtkv.backup.restore_progress import fingerprint
 from crdtkv.config.model import ClusterConfig
+from crdtkv.hashing import token_bytes
 from crdtkv.ids import Key
 from crdtkv.storage.files import write_whole
 
@@ -130,8 +134,33 @@ class UnfinishedKeys(_Journal):
                 write_whole(self._path, "".join(f"{_line_of(*one)}\n" for one in self._keys.items()))
 
 
+class UncheckedPages(_Journal):
+    """The ranges of tokens whose keys a restore has begun to merge, and has yet to read again."""
+
+    suffix = ".unchecked"
+
+    def __init__(self, directory: Path, cluster: ClusterConfig, task: object) -> None:
+        super().__init__(directory, cluster, task)
+        begun: dict[str, bool] = {}
+        for line in self._lines():
+            begun[line[1:]] = line.startswith("+")
+        self._earlier = [span.partition("-")[::2] for span, is_open in begun.items() if is_open]
+
+    def covers(self, identity: bytes) -> bool:
+        """Return whether an earlier run may have left a key unchecked."""
+        return any(first <= token_bytes(identity).hex() <= last for first, last in self._earlier)
+
+    @contextlib.contextmanager
+    def merging(self, first: bytes, last: bytes) -> Iterator[None]:
+        """Note the keys between two identities as unchecked, until the block ends without an error."""
+        span = f"{token_bytes(first).hex()}-{token_bytes(last).hex()}"
+        self._store(f"+{span}")
+        yield
+        self._store(f" {span}")
+
+
 def _name_of(key: Key) -> str:
-    return f"{key.type_tag}/{key.key.hex()}"
+    return hashlib.blake2b(f"{key.type_tag}/".encode() + key.key, digest_size=12).hexdigest()
 
 
 def _line_of(name: str, state: Unfinished | None) -> str:

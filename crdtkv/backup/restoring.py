@@ -23,11 +23,13 @@ from crdtkv.backup.later_writes import (
     may_share_dots,
     written_since,
 )
+from crdtkv.backup.listed_keys import UncheckedPages
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restored_rights import granted_in, granting
 from crdtkv.backup.witnesses import Witnesses, unwitnessed, witnesses_in
+from crdtkv.causality.context import CausalContext
 from crdtkv.client.client import Client
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.client.for_each import for_each
@@ -85,6 +87,10 @@ def check_same_disks(before: Mapping[str, str], witnesses: Witnesses, statuses: 
         raise InvalidRequest(f"all nodes of {names} rebooted during the restore, perhaps from snapshots: run it again")
 
 
+def _is_ahead(present: CausalContext, saved: CausalContext) -> bool:
+    return present != saved and present.descends(saved)
+
+
 class Restore:
     """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket.
 
@@ -126,13 +132,18 @@ class Restore:
         await for_each(self._pages(entries), self._restore_page, PAGES_AT_ONCE)
 
     async def resume(
-        self, read: Callable[[bytes], Iterable[tuple[bytes, Entry]]], progress: RestoreProgress, witnesses: Witnesses
+        self,
+        read: Callable[[bytes], Iterable[tuple[bytes, Entry]]],
+        progress: RestoreProgress,
+        witnesses: Witnesses,
+        unchecked: UncheckedPages,
     ) -> None:
         """Merge what an earlier attempt has left; `read` returns the entries from a storage key on, in order."""
 
         async def restore(page: Page) -> None:
             number = progress.page_begun()
-            await self._restore_page(page, progress.older_data.set)
+            with unchecked.merging(page.entries[0][0], page.entries[-1][0]):
+                await self._restore_page(page, progress.older_data.set, unchecked.covers)
             progress.page_done(number, page.next_start, self._tally.counts["failed"] > 0)
 
         start = progress.begin([client.topology for client in self._clients.values()], self._placements, witnesses)
@@ -158,14 +169,19 @@ class Restore:
         if entry.expires_at != 0:  # tombstones are not counted
             self._tally.count(outcome)
 
-    async def _restore_page(self, page: Page, note_older_data: Callable[[], None] = lambda: None) -> None:
+    async def _restore_page(
+        self,
+        page: Page,
+        note_older_data: Callable[[], None] = lambda: None,
+        is_unchecked: Callable[[bytes], bool] = lambda _: False,
+    ) -> None:
         ended = {identity for identity, entry in page.entries if has_ended(entry)}
         size = page.size - sum(len(identity) + entry.size for identity, entry in page.entries if identity in ended)
         now_s = time.monotonic()
         begins_at = max(self._next_at, now_s)
         self._next_at = begins_at + size / self._bytes_per_s
         await asyncio.sleep(begins_at - now_s)
-        kept, doubted, behind, stored, mixed, _ = compared = await self._compared(page.entries)
+        kept, doubted, behind, stored, mixed, seen = compared = await self._compared(page.entries)
         if behind:
             note_older_data()
         alone: list[tuple[bytes, Entry]] = []
@@ -173,6 +189,8 @@ class Restore:
         for identity, entry in page.entries:
             if identity in mixed and identity not in kept:
                 self._doubts(parse_identity(identity), mixed[identity])
+            elif identity in seen and is_unchecked(identity) and _is_ahead(seen[identity], entry.context):
+                self._doubts(parse_identity(identity), "written during or after an interrupted restore of it")
             if identity in ended and identity not in behind:
                 self._skip(entry, "expired")
                 continue

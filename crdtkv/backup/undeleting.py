@@ -270,8 +270,8 @@ class Undelete:
                 return others == [result.decider]
         parts, soon_s = content_of(entry.state, entry.expiries, None).parts, cluster_time.now_s() + TOLERANCE_S
         if result.key.type_tag not in REPLACED_WHOLE and not (self._overwrites or result.doubt):
-            others = (part for place, part in parts.items() if place not in result.written)
-            if has_rival(result.seen, result.last, entry.context.seen, others):
+            untouched = (part for place, part in parts.items() if place not in result.written)
+            if has_rival(result.seen, result.last, entry.context.seen, untouched):
                 result.doubt = "a write of another client at the same time may have been lost"
         return all(
             part is not None and part[0] == parts[place].value

@@ -16,7 +16,7 @@ from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.leftovers import leftovers_in, stored_in
-from crdtkv.backup.listed_keys import ListedKeys
+from crdtkv.backup.listed_keys import ListedKeys, UncheckedPages
 from crdtkv.backup.outdated import Outdated, horizon_in, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
@@ -133,10 +133,8 @@ def restore(
                 datacenters,
                 partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge, noted),
             )
-        listed = ListedKeys(state_directory(), cluster, ["restore", sorted(selected), prefix], complain)
-        listed.repeat()
-        sets_aside, doubts = partial(_set_aside, listed.add), partial(_doubt, listed.add)
-        with contextlib.closing(listed), progress_bar("restoring") as progress:
+        listed, unchecked = _kept_by_earlier_runs(cluster, ["restore", sorted(selected), prefix])
+        with contextlib.closing(listed), contextlib.closing(unchecked), progress_bar("restoring") as progress:
             tally = Tally(progress)
 
             async def restore_keys(clients: dict[str, Client]) -> int:
@@ -146,16 +144,16 @@ def restore(
                     tally,
                     cluster.repair.max_mib_per_s,
                     merge,
-                    sets_aside,
+                    partial(_set_aside, listed.add),
                     since,
-                    doubts,
+                    partial(_doubt, listed.add),
                     others.spared,
                 )
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
                 if _has_earlier_horizon(statuses, since):
                     noted.older_data.set()
-                await work.resume(read, noted, witnesses := witnesses_in(statuses))
+                await work.resume(read, noted, witnesses := witnesses_in(statuses), unchecked)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
                 check_same_disks(disks_in(statuses), witnesses, await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
@@ -169,6 +167,7 @@ def restore(
         _note_outdated(outdated, _run(cluster, datacenters, find_outdated))  # collection has gone on meanwhile
     _report(json_output, time.monotonic() - began, tally, set_aside, outdated)
     listed.forget()
+    unchecked.forget()
     noted.later_run.clear()
     if not is_done:
         raise typer.Exit(EXIT_NO)
@@ -210,6 +209,13 @@ def abandon(
 def _progress_of(backup: "Backup", task: list[object], restart: bool) -> RestoreProgress:
     copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
     return RestoreProgress(state_directory(), [copies, *task], complain, not restart)
+
+
+def _kept_by_earlier_runs(cluster: ClusterConfig, task: object) -> tuple[ListedKeys, UncheckedPages]:
+    """Open the files of a task, and repeat the keys that it has listed."""
+    listed = ListedKeys(state_directory(), cluster, task, complain)
+    listed.repeat()
+    return listed, UncheckedPages(state_directory(), cluster, task)
 
 
 async def _shut_out_at_first(backup: "Backup", noted: RestoreProgress, clients: dict[str, Client]) -> None:

@@ -43,6 +43,6 @@ def test_the_file_of_unfinished_keys_keeps_only_their_last_states(tmp_path, monk
     (file,) = tmp_path.iterdir()
     assert len(file.read_text().splitlines()) <= 14
     with file.open("a") as torn:
-        torn.write("set/31200a 7 wh")
+        torn.write("31200a 7 wh")
     second = UnfinishedKeys(tmp_path, CLUSTER, "task")
     assert [*filter(None, map(second.get, keys))] == [(0, False), (7, True), (40, False), (80, False)]

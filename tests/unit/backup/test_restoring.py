@@ -1,17 +1,21 @@
 """A restore into two data centers that have not yet exchanged their latest writes."""
 
 import time
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
 import crdtkv
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.leftovers import leftovers_in
+from crdtkv.backup.listed_keys import UncheckedPages
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restoring import Restore
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.ring.shards import Placement
+from crdtkv.ring.token import storage_key_of
 from crdtkv.testing import Cluster
 from crdtkv.transfer.tally import Tally
 from tests.unit.backup.test_key_lives import EU, RENEWED, US, after, every_kind, life
@@ -42,6 +46,36 @@ async def test_a_restore_keeps_newer_writes_that_only_one_datacenter_has(datacen
             for kv in clients.values():
                 assert {key: (await kv.entry(key)).siblings for key in expected} == expected
     assert (tally.counts["written"], tally.counts["superseded"]) == (1, 2)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+async def test_a_key_that_is_written_between_its_comparison_and_its_merge_is_listed(tmp_path, is_interrupted):
+    saved = sorted([one async for one in backup_of("raced", "quiet")], key=lambda one: storage_key_of(one[0]))
+    doubted, cluster = [], SimpleNamespace(cluster="test", nodes=[])
+
+    class Raced(Restore):
+        async def _outcomes(self, entries):
+            if any(identity.endswith(b"raced") for identity, _ in entries):
+                await kv.put("raced", "new")
+            return await super()._outcomes(entries)
+
+        async def _list_races(self, merged, before):
+            if is_interrupted and any(identity.endswith(b"raced") for identity, _ in merged):
+                raise crdtkv.Unavailable(1, 0)
+            await super()._list_races(merged, before)
+
+    async def run(kind):
+        clients, placements = {kv.datacenter: kv}, {"default": Placement()}
+        work = kind(clients, placements, Tally(), 1024, doubts=lambda key, _: doubted.append(key.key))
+        with closing(UncheckedPages(tmp_path, cluster, "task")) as unchecked:
+            await work.resume(lambda _: saved, RestoreProgress(tmp_path, "task", print), {}, unchecked)
+
+    async with crdtkv.embedded() as kv:
+        try:
+            await run(Raced)
+        except* crdtkv.Unavailable:
+            await run(Restore)
+        assert (sorted((await kv.entry("raced")).siblings), doubted) == (["new", "old"], [b"raced"])
 
 
 async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
