@@ -5,8 +5,8 @@ Each key is read (`undo_target`), judged (`undo_rules`), and written if it is st
 No guard stops an application that has read the damage, and writes it back afterward or in another data center. So a key
 is read again `SETTLE_S` after all data centers have its write, and only then counted. If others have changed the same
 parts, it is `contested`, unless they did so by conditional writes that follow ours. A write that has lost to ours may
-show only in the context, which does not say what it named. Such a key is `uncertain`, unless all changes are to be
-overwritten. So is one that an interrupted run did not read again, if it may have had another write than that run's.
+show only in the context, which does not say what it named. It contests the key too, unless all changes are to be
+overwritten. A key that an interrupted run did not read again is `uncertain`, if it may have had another write.
 
 A dry run makes the same decisions, and writes nothing.
 """
@@ -269,10 +269,10 @@ class Undelete:
             if others := [actor for actor in writers_in(seen) if seen.highest(actor) > result.seen.highest(actor)]:
                 return others == [result.decider]
         parts, soon_s = content_of(entry.state, entry.expiries, None).parts, cluster_time.now_s() + TOLERANCE_S
-        if result.key.type_tag not in REPLACED_WHOLE and not (self._overwrites or result.doubt):
+        if result.key.type_tag not in REPLACED_WHOLE and not self._overwrites:
             untouched = (part for place, part in parts.items() if place not in result.written)
             if has_rival(result.seen, result.last, entry.context.seen, untouched):
-                result.doubt = "a write of another client at the same time may have been lost"
+                return False
         return all(
             part is not None and part[0] == parts[place].value
             if place in parts

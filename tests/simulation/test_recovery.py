@@ -123,6 +123,10 @@ def changed_key_is_taken_for_an_unfinished_one():
     return replaced(undeleting, "undeleted", rule)
 
 
+def write_loses_to_an_undo_unlisted():
+    return replaced(undeleting, "has_rival", lambda *_: False)
+
+
 #: By bug: its scenes, and how the name of a check that finds it may begin.
 BUGS = {
     lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
@@ -143,11 +147,13 @@ BUGS = {
     replaced_disk_returns_after_a_restore: (["lost_datacenter"], "return of an old disk"),
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
     changed_key_is_taken_for_an_unfinished_one: (["revocation"] * 2, "undelete"),
+    write_loses_to_an_undo_unlisted: (["raced_undo"] * 2, "undelete"),
     distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
     interrupted_later_run_begins_as_the_first: (["separate_networks"], "progress"),
 }
 #: Where the search for a rare bug begins: at the seed that last exposed it.
 FIRST_SEEDS = {
+    write_loses_to_an_undo_unlisted: 9,
     distant_datacenter_keeps_serving: 15,
     restart_ends_a_backlog: 6,
     interrupted_later_run_begins_as_the_first: 24,
@@ -156,6 +162,7 @@ FIRST_SEEDS = {
 }
 #: These take several coincidences, so their scenes are named at night too.
 RAREST = {
+    write_loses_to_an_undo_unlisted,
     changed_key_is_taken_for_an_unfinished_one,
     interrupted_later_run_begins_as_the_first,
     restart_ends_a_backlog,

@@ -133,7 +133,7 @@ class Oracle:
         if first.code != 2 or done.code != 2:  # else it has refused, and must have changed nothing
             for key in self._keys_in([bucket]):
                 change = self._undeleted(key, window, overwrites, "--at" in source, until)
-                if _lists(done, key, "contested"):
+                if _lists(done, key, "contested") or (first.code and _lists(done, key, reason="interrupt")):
                     change = anything
                 elif done.code or _lists(done, key):
                     change = _perhaps(change)
@@ -212,9 +212,9 @@ def _perhaps(change):
     return lambda now: [now, *change(now)]
 
 
-def _lists(process, key, label="[a-z ]+"):
+def _lists(process, key, label="[a-z ]+", reason=""):
     """Find a line that excuses a key. One that says what was brought back is held to that."""
-    line = rf"^crdtkv: {label}: {re.escape(repr(key))}\b(?![^;\n]*brought back)"
+    line = rf"^crdtkv: {label}: {re.escape(repr(key))}\b(?![^;\n]*brought back).*{reason}"
     return re.search(line, process.output["stderr"], re.MULTILINE)
 
 

@@ -3,6 +3,7 @@
 The operator follows the manual, and heeds a refusal. It takes no precaution that a command does not ask for.
 """
 
+import asyncio
 import contextlib
 import math
 from dataclasses import replace
@@ -10,14 +11,18 @@ from pathlib import Path
 from random import Random
 
 from crdtkv import CrdtkvError
+from crdtkv.backup.undo_commit import GuardedCommit
+from crdtkv.ids import parse_identity
 from crdtkv.sim.actors.chaos import Chaos
 from crdtkv.sim.plan import swarm
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.shape import Shape, Weather
 from crdtkv.sim.world.stored import violated
+from tests.simulation.planting import replaced
 
-from .applications import BUCKETS, HOUR_S, Applications
+from .applications import BUCKETS, HOUR_S, Applications, Key
 from .in_turn import InTurn
+from .machine import Process
 from .model import anything
 from .oracle import DAY_S, PLACE, Oracle, iso, window_at
 from .site import Site, Sites
@@ -202,8 +207,8 @@ class Story:
 
     def bad_deploy(self):
         bucket, random = self.random.choice(BUCKETS), self.random
-        if random.random() < 0.15:
-            self.revocation()
+        if random.random() < 0.3:
+            random.choice((self.revocation, self.raced_undo))()
             return
         source, window = self._source(is_for_later=True)
         if random.random() < 0.3:  # the damage is still on its way during the undo
@@ -234,6 +239,33 @@ class Story:
                 self.applications.revoke(key)
         self.applications.finish_writes()
         self.oracle.undelete("carts", source, window, **self._interruption())
+
+    def raced_undo(self):
+        """Bring back deleted keys, each of which an application writes between the command's read and its write."""
+        applications, send, bucket = self.applications, GuardedCommit.send, self.random.choice(("default", "carts"))
+
+        async def send_second(commit):
+            found = parse_identity(commit._ref.identity)
+            if (key := Key(bucket, found.type_tag, found.key.decode())) in unraced:
+                unraced.remove(key)
+                for stream in self.site.nats.streams.values():
+                    stream.refuses = True
+                    self.machine.scheduler.after(1, stream.heal)
+                with self.machine.inside(Process()):
+                    applications.write(key)
+                await asyncio.sleep(0.01)
+            return await send(commit)
+
+        self._work()
+        self._work()
+        source, window = self._source(is_recent=True, is_for_later=True)
+        self._hold()
+        unraced = [key for key in applications.keys if key.bucket == bucket]
+        for key in unraced:
+            applications.write(key, deletes=True)
+        applications.finish_writes()
+        with replaced(GuardedCommit, "send", send_second):
+            self.oracle.undelete(bucket, source, window, **self._interruption())
 
     def needless_restore(self):
         """Restore into a cluster that has lost nothing: only a key that the command lists may change."""
