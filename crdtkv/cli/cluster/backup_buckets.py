@@ -143,7 +143,7 @@ async def serve_again(
     names = sorted({name for one in states for name in one.begun})
     if unfilled := sorted({name for one in states for name in one.unfilled}.difference(names)):
         complain(f"refusing applications until filled by another data center, or restored: {', '.join(unfilled)}")
-    names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
+    names += ["every bucket that was not restored, even a new one"] if any(one.awaits_all for one in states) else []
     if names:
         complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
     _ask_for_backup(backup, clients)
