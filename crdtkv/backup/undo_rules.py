@@ -108,7 +108,7 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
         *_doubts("--at", start, after_start, wanted, content_at(history.after_start, now_s)),
         *_doubts("--until", end, after_end, wanted, good),
     ]
-    renewals = int(bool(now.parts) and not is_same(now.cutoff, bad.cutoff))
+    renewals = int(now.cutoff is not None and not is_same(now.cutoff, bad.cutoff))  # a delete ends a cutoff too
     if traceless_writes(history.end.context, seen.merge(history.later), now) > renewals:
         returning = sorted(wanted.parts.keys() - now.parts.keys())
         doubts += [f"{place}: brought back, but may have been removed again" for place in returning]

@@ -283,7 +283,8 @@ class Map(Parts[Field, CausalState]):
             arguments = [[ANY_TYPE, name, "delete"] for name in arguments]
         actor, counter = event.dot
         by_field: dict[Field, Delta] = {}
-        for field, inner, rest in self._steps(arguments):
+        steps = self._steps(arguments)
+        for field, inner, rest in steps:
             delta = self._update([field], inner, rest, event.under(counter), None)
             counter = max(counter, delta.context.highest(actor)) + 1
             other = by_field.get(field)
@@ -293,6 +294,9 @@ class Map(Parts[Field, CausalState]):
             by_field[field] = delta
         fields: dict[Field, CausalState] = {}
         dots = [event.dot]
+        deleted = {field.name for field, inner, _ in steps if inner == "delete"}
+        if any(type(step) is list and step[0] == ANY_TYPE and step[1] not in deleted for step in arguments):
+            dots.append(Dot(actor, counter))  # tells a recovery of the delete, in case it brings that field back
         for delta in by_field.values():
             assert isinstance(delta.state, Map)
             fields.update(delta.state.fields)

@@ -138,6 +138,9 @@ class Applications:
     def _change_of_a_part(self, key, bucket, handle, number):
         if key.type == "map":
             name = f"field{number % 4}"
+            if number % 5 == 0:
+                update = functools.partial(handle.update, put={"note": number}, delete=[name])
+                return update, lambda state: _without(name)(state) | {"note": number}
             return lambda: handle.lww(name).put(number), lambda state: state | {name: number}
         if key.is_big:
             board, name = bucket.big_board(key.name[:-7]), _player(int(key.name[-2:], 16), number % 4)
@@ -151,8 +154,8 @@ class Applications:
         return lambda: handle.add(f"m{number}"), lambda state: state | {f"m{number}": True}
 
 
-def _without(member):
-    return lambda state: {one: True for one in state if one != member}
+def _without(part):
+    return lambda state: {one: content for one, content in state.items() if one != part}
 
 
 @functools.cache

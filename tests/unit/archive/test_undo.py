@@ -245,6 +245,21 @@ async def test_what_comes_back_is_listed_if_a_later_remove_may_have_named_it(kv,
     assert operator.for_next == ["uncertain: default/set/revoked: undone, but may have changed outside the period"]
 
 
+async def test_a_later_remove_is_not_hidden_by_a_put_or_a_lost_expiry(kv, operator):
+    await kv.map("profile").update(put={"name": "Ada", "card": "4111"})
+    await kv.set("session").add("admin", "user")
+    await kv.set("session").expire(9000)
+    good = await operator.save()
+    await kv.map("profile").update(delete=["card"])
+    await kv.set("session").remove("admin")
+    bad = await operator.save()
+    await kv.map("profile").update(put={"closed": True}, delete=["card"])
+    await kv.set("session").delete()
+    await kv.set("session").add("guest")
+    await operator.revert(good, bad)
+    assert operator.listed == ["map/profile", "set/session"]
+
+
 async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
     saved = []
     for is_deleted in (False, True, True):

@@ -78,6 +78,22 @@ async def test_a_key_that_is_written_between_its_comparison_and_its_merge_is_lis
         assert (sorted((await kv.entry("raced")).siblings), doubted) == (["new", "old"], [b"raced"])
 
 
+async def test_a_field_that_one_update_has_deleted_beside_a_put_does_not_come_back_unlisted():
+    identities, doubted = [identity_of("default", "map", key) for key in ("closed", "extended")], []
+    async with crdtkv.embedded() as lost:
+        for key in ("closed", "extended"):
+            await lost.map(key).update(put={"card": "4111"})
+        saved = [
+            (one, Entry.from_bytes(held.encoded)) for one in identities for held in (await lost.inspect(one)).values()
+        ]
+    async with crdtkv.embedded() as kv:
+        await kv.map("closed").update(put={"closed": True}, delete=["card"])
+        await kv.map("extended").update(put={"name": "Ada", "age": 36})
+        clients, placements = {kv.datacenter: kv}, {"default": Placement()}
+        await Restore(clients, placements, Tally(), 1024, doubts=lambda key, _: doubted.append(key.key)).run(saved)
+    assert doubted == [b"closed"]
+
+
 async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
     async def write(kv, number):
         await kv.set("k").add(number)
