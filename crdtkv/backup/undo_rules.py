@@ -88,19 +88,23 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
         undone.clear()
     if now.parts and bad.parts and not is_big and not any(map(seen.highest, writers_in(history.end.context))):
         undone.clear()  # it has been deleted, collected and used again
-    if is_past(content_at(history.start, 0).cutoff, now_s) and not now.equals(bad):
+    if is_past(_cutoff_in(history.start), now_s) and not now.equals(bad):
         undone.clear()  # the key would have expired, but is in use: its old parts are no damage
     kept = [_line(place, was=start, became=end, now=now) for place in sorted(damaged - undone)]
 
-    cutoff = now.cutoff
-    if good.parts and not is_same(good.cutoff, now.cutoff) and Place() not in damaged - undone:
+    cutoff, is_kept = now.cutoff, False
+    if not good.parts and now.parts.keys() - undone:
+        cutoff, is_kept = _cutoff_of_newer_parts(history, now, now_s)
+    elif good.parts and not is_same(good.cutoff, now.cutoff) and Place() not in damaged - undone:
         is_damaged = bool(undone) if not now.parts else not (bad.parts and is_same(good.cutoff, bad.cutoff))
         # A key that has begun anew must not lose its new parts to the old expiry.
         is_harmless = all(is_same(part.expiry, earliest(part.expiry, good.cutoff)) for part in now.parts.values())
         if is_damaged and is_same(now.cutoff, bad.cutoff) and (bad.parts or is_harmless):
             cutoff = good.cutoff
-        elif is_damaged:
-            kept.append(f"expiry: was {_time(good.cutoff)}, became {_time(end.cutoff)}, now {_time(now.cutoff)}")
+        else:
+            is_kept = is_damaged
+    if is_kept:
+        kept.append(f"expiry: was {_time(_cutoff_in(history.start))}, became {_time(end.cutoff)}, now {_time(cutoff)}")
     # In a key that has begun anew without an expiry, the old parts keep theirs as a time to live.
     wanted = _mixed(now, good if bad.parts or cutoff else Content(good.parts), undone, cutoff)
 
@@ -108,15 +112,31 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
         *_doubts("--at", start, after_start, wanted, content_at(history.after_start, now_s)),
         *_doubts("--until", end, after_end, wanted, good),
     ]
-    renewals = int(now.cutoff is not None and not is_same(now.cutoff, bad.cutoff))  # a delete ends a cutoff too
-    if traceless_writes(history.end.context, seen.merge(history.later), now) > renewals:
+    if traceless_writes(history.end.context, seen.merge(history.later), now) > 0:
         returning = sorted(wanted.parts.keys() - now.parts.keys())
         doubts += [f"{place}: brought back, but may have been removed again" for place in returning]
         doubts += [
             f"{place}: brought back, but may have been removed by a write that had not seen the damage"
             for place in _outliving(undone & wanted.parts.keys() & now.parts.keys(), history.end.context, seen, now)
         ]
+        if Place() in undone & now.parts.keys() or (now.parts and wanted.parts and not is_same(cutoff, now.cutoff)):
+            doubts.append("undone, but its expiry may have been set again")
     return Verdict(wanted, "; ".join(kept), "; ".join(doubts))
+
+
+def _cutoff_of_newer_parts(history: History, now: Content, now_s: float) -> tuple[Expiry, bool]:
+    """Judge a key without a good part that lasts. Return its cutoff, and whether that may still be the damage."""
+    was, became = _cutoff_in(history.start), _cutoff_in(history.end)
+    is_unchanged = now.cutoff is not None and is_same(now.cutoff, became)  # a key that has begun anew has none either
+    if Place() in now.parts or is_same(was, became) or is_same(was, now.cutoff):
+        return now.cutoff, False
+    if history.start.is_tombstone or is_past(was, now_s):  # without the cutoff, a session would last forever
+        return now.cutoff, is_unchanged
+    return (was, False) if is_unchanged else (now.cutoff, True)
+
+
+def _cutoff_in(stored: Entry) -> Expiry:
+    return content_at(stored, 0).cutoff
 
 
 def _outliving(damaged: set[Place], end: CausalContext, seen: CausalContext, now: Content) -> list[Place]:

@@ -374,7 +374,7 @@ async def test_an_expiry_that_passes_is_no_damage_but_one_that_was_changed_is(cr
     crdtkv_cluster.advance(200)
     with cluster_time.following(SimpleNamespace(now_s=lambda: time.time() + 200)):
         await operator.revert(good, bad)
-    assert operator.listed == ["set/in use"]
+    assert operator.listed == ["set/in use", "set/renewed"]  # a renewal looks like a remove
     assert [await kv.get("brief"), await kv.get("shortened")] == [None, 1]
     crdtkv_cluster.advance(6000)
     assert [sorted(entry.value) async for _, entry in kv.keys_of("set").scan()] == [["a", "b"]] * 5

@@ -38,3 +38,27 @@ def test_a_removal_by_the_writer_of_the_damage_raises_no_doubt():
     bad = after(good, US, 20, "set", b"\x01", 0)
     assert doubt_of(good, bad, after(bad, US, 40, "remove", b"\x02")) == ""
     assert "had not seen the damage" in doubt_of(good, bad, bad.merge(after(good, EU, 40, "remove", b"\x01")))
+
+
+def session():
+    """Return a set that ends at 5,000 s, and whose member ends at 60 s."""
+    return after(after(Entry.empty("set"), EU, 10, "add", b"\x01", ttl_s=50), EU, 10, "set_expiry", ttl_s=4990)
+
+
+def verdict_after_an_add(good, bad, *later):
+    now = after(bad, EU, 40, "add", b"\x02")
+    now = after(now, EU, 41, *later) if later else now
+    return reverted(History(good, good, bad, bad), 30, content_at(now, 100), now.context, 100, False)
+
+
+def test_a_second_remove_is_listed_although_the_members_of_the_period_have_expired():
+    good = after(session(), EU, 11, "add", b"\x03")
+    bad = after(good, EU, 20, "remove", b"\x03")
+    assert "may have been removed again" in verdict_after_an_add(good, bad, "remove", b"\x03").doubt
+
+
+@pytest.mark.parametrize(("ttl_s", "cutoff", "is_listed"), [(300, 5000, False), (0, None, True)])
+def test_a_damaged_expiry_returns_or_is_listed_although_the_old_members_have_expired(ttl_s, cutoff, is_listed):
+    verdict = verdict_after_an_add(session(), after(session(), EU, 20, "set_expiry", ttl_s=ttl_s))
+    assert (verdict.wanted.cutoff, "expiry: was" in verdict.kept) == (cutoff, is_listed)
+    assert [part.expiry for part in verdict.wanted.parts.values()] == [cutoff]
