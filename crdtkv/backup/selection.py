@@ -166,7 +166,8 @@ class Selection:
             raise ConfigError(
                 f"the latest backup may lack keys of bucket {', '.join(lost)}, whose disks were lost, replaced "
                 f"or rolled back. For the data from before that, pass --name {last}; if nothing was lost "
-                f"or it has been restored, pass --name {line.newest().name}. --at can continue from either{earlier}"
+                f"or it has been restored, pass --name {line.newest().name}. Add --at for the archived "
+                f"changes since{earlier}"
             )
 
     def _name_lost_ones(self, line: Timeline) -> None:

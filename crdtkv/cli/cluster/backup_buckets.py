@@ -66,8 +66,8 @@ async def restore_buckets(
     ended = {name for node in nodes for name in restores_from(node.restores).ended}
     if not is_same and (again := sorted(ended.intersection(saved))):
         complain(
-            f"restored before: {', '.join(again)}. A restore undoes no write, and earlier data brings back deleted "
-            "keys: to change from one time to another, use `crdtkv backup undelete --at TIME --overwrite`"
+            f"restored before, or abandoned: {', '.join(again)}. A restore undoes no write, and earlier data brings "
+            "back deleted keys: to change from one time to another, use `crdtkv backup undelete --at TIME --overwrite`"
         )
     # A data center that is left out of a waiting cluster must not mistake itself for one that the others have filled.
     is_awaited = any(restores_from(node.restores).awaits_all for node in nodes)
