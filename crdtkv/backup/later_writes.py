@@ -36,6 +36,7 @@ from crdtkv.client.for_each import for_each
 from crdtkv.client.internal import executor_of
 from crdtkv.client.scanning import PAGE_ROWS, Position, page_at
 from crdtkv.crdt.board import Board
+from crdtkv.crdt.counter import Counter
 from crdtkv.crdt.cutoffs import FOREVER, covered_by, cutoff_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
@@ -166,7 +167,9 @@ def _may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> 
         return not saved.context.descends(present.context)
     if may_be_other_life:
         return True
-    return present.type_tag in _WITH_REMOVES and traceless_writes(EMPTY, present.context, content_at(present, 0)) > 0
+    if isinstance(present.state, Counter):  # no earlier increment shows, but a slot does if it has ever expired
+        return any(slot.reset_counter for slot in present.state.slots.values())
+    return traceless_writes(EMPTY, present.context, content_at(present, 0)) > 0
 
 
 def revives(entry: Entry, other: Entry, now: HybridTimestamp) -> bool:

@@ -94,6 +94,28 @@ async def test_a_field_that_one_update_has_deleted_beside_a_put_does_not_come_ba
     assert doubted == [b"closed"]
 
 
+@pytest.mark.parametrize(("kind", "operation"), [("counter", "increment"), ("gset", "add"), ("maxreg", "set")])
+async def test_a_key_that_has_expired_in_the_new_cluster_does_not_get_its_backup_unlisted(kind, operation):
+    keys, doubted = ["ended", "reused", "lasting"], []
+    identities = [identity_of("default", kind, key) for key in keys]
+    async with crdtkv.embedded() as lost:
+        for key in keys:
+            await getattr(lost.of_type(kind, key), operation)(700)
+        held = [(one, copy) for one in identities for copy in (await lost.inspect(one)).values()]
+    with Cluster(nodes=1) as cluster:
+        async with crdtkv.connect(cluster.url("eu")) as kv:
+            for key in keys:
+                await getattr(kv.of_type(kind, key), operation)(1)
+            for key in keys[:2]:
+                await kv.of_type(kind, key).expire(50)
+            cluster.advance(100)
+            for key in keys[1 : 3 if kind == "counter" else 2]:
+                await getattr(kv.of_type(kind, key), operation)(2)
+            work = Restore({"eu": kv}, {"default": Placement()}, Tally(), 1024, doubts=lambda *one: doubted.append(one))
+            await work.run([(one, Entry.from_bytes(copy.encoded)) for one, copy in held])
+    assert sorted(key.key for key, _ in doubted) == [b"ended", b"reused"]
+
+
 async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
     async def write(kv, number):
         await kv.set("k").add(number)
