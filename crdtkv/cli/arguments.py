@@ -39,6 +39,13 @@ def no_url(option: typer.CallbackParam, names: Any) -> Any:
     return names
 
 
+def only_one(option: str, values: list[str] | None) -> str:
+    """Return the value of an option that selects data, "" without one. Of several, all but one would be ignored."""
+    if len(set(values or ())) > 1:
+        raise InvalidRequest(f"{option} takes one value, but has several: run the command once for each")
+    return values[0] if values else ""
+
+
 def seconds(least: float, most: int, is_least_taken: bool = True) -> Callable[[typer.CallbackParam, Any], Any]:
     """Return a callback that checks an option in seconds."""
 

@@ -44,6 +44,7 @@ OfName = Annotated[
 AllowIncomplete = Annotated[
     bool, typer.Option("--allow-incomplete", help="Proceed even if the copies may lack acknowledged writes.")
 ]
+OnePrefix = Annotated[list[str] | None, typer.Option("--prefix", metavar="<str>", help="Only keys with this prefix.")]
 AllowRelocation = Annotated[
     bool, typer.Option("--allow-relocation", help="Write a bucket even to data centers that did not store it.")
 ]

@@ -24,7 +24,7 @@ from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
 from crdtkv.backup.selection import Purpose
 from crdtkv.backup.times import shown_time
 from crdtkv.backup.witnesses import witnesses_in
-from crdtkv.cli.arguments import no_url
+from crdtkv.cli.arguments import no_url, only_one
 from crdtkv.cli.cluster.backup_buckets import (
     has_new_disks,
     restore_buckets,
@@ -32,7 +32,7 @@ from crdtkv.cli.cluster.backup_buckets import (
     shut_out_old_disks,
     statuses_of,
 )
-from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
+from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, OnePrefix, Places, opened
 from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, progress_lines, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
@@ -65,7 +65,7 @@ def restore(
     bucket: Annotated[
         list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.", callback=no_url)
     ] = None,
-    prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
+    prefixes: OnePrefix = None,
     restart: Annotated[bool, typer.Option("--restart", help="Send all keys, even after an interruption.")] = False,
     config: ConfigFile = CONFIG,
     json_output: Json = False,
@@ -99,7 +99,7 @@ def restore(
     If only NATS connects the data centers, run the command in each of them in turn: it exits with 1 while another one
     waits for that. With --allow-incomplete, the others count as down.
     """
-    cluster, selected, began, refuses = load(config), bucket or [], time.monotonic(), not (online or prefix)
+    prefix, cluster, selected, began = only_one("--prefix", prefixes), load(config), bucket or [], time.monotonic()
     datacenters, distant = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
     others = DistantRestore(cluster, distant, complain)
     clock = _run(cluster, datacenters, lambda clients: clock_of(clients[datacenters[0]]))
@@ -121,7 +121,9 @@ def restore(
         since = _run(
             cluster,
             datacenters,
-            partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses, distant, others),
+            partial(
+                restore_buckets, cluster, backup, selected, allow_relocation, not (online or prefix), distant, others
+            ),
         )
         placements = with_live_buckets(cluster, datacenters[0]).placements
         read: Read = partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True)

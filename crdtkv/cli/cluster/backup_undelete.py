@@ -20,8 +20,8 @@ from crdtkv.backup.listed_keys import ListedKeys, UnfinishedKeys
 from crdtkv.backup.restore_progress import state_directory
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.backup.undo_target import Target
-from crdtkv.cli.arguments import no_url
-from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, Places
+from crdtkv.cli.arguments import no_url, only_one
+from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, OnePrefix, Places
 from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.cluster.backup_undo_source import Source
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
@@ -56,8 +56,11 @@ _COLUMNS = {
 
 def undelete(
     places: Places,
-    bucket: Annotated[str, typer.Option("--bucket", "-b", help="Bucket whose keys were deleted.", callback=no_url)],
-    prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
+    buckets: Annotated[
+        list[str],
+        typer.Option("--bucket", "-b", metavar="<str>", help="Bucket whose keys were deleted.", callback=no_url),
+    ],
+    prefixes: OnePrefix = None,
     name: OfName = None,
     overwrite: Annotated[
         bool, typer.Option("--overwrite", help="Also roll back keys that differ; with --at, remove newer keys too.")
@@ -81,6 +84,7 @@ def undelete(
     Shows what would be written, then asks for confirmation. Lists every key that it leaves different. Run it again to
     resume.
     """
+    bucket, prefix = only_one("--bucket", buckets), only_one("--prefix", prefixes)
     if until is not None and (at is None or overwrite):
         raise InvalidRequest("--until requires --at, and cannot be combined with --overwrite")
     if re.search(r"#big:[0-9a-f]{1,2}$", prefix):

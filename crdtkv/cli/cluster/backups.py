@@ -19,10 +19,10 @@ import typer
 from crdtkv.backup.catalog import Catalog, Listing
 from crdtkv.backup.repository import repository_at
 from crdtkv.backup.selection import Purpose
-from crdtkv.cli.arguments import no_url
+from crdtkv.cli.arguments import no_url, only_one
 from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_follow import follow
-from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened
+from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, OnePrefix, Places, opened
 from crdtkv.cli.cluster.backup_restore import abandon, restore
 from crdtkv.cli.cluster.backup_times import At, ClockOf, following_cluster, noting_expiries
 from crdtkv.cli.cluster.backup_undelete import undelete
@@ -195,7 +195,7 @@ def export(
     places: Places,
     to: Annotated[Path | None, typer.Option(help="Output file. Default: standard output.")] = None,
     name: OfName = None,
-    prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
+    prefixes: OnePrefix = None,
     bucket: Annotated[
         list[str],
         typer.Option("--bucket", "-b", help="Bucket to export.", callback=no_url),
@@ -211,7 +211,7 @@ def export(
     """
     if len(set(bucket)) > 1:
         raise InvalidRequest(f"--bucket must name one bucket, not {', '.join(bucket)}: export each to its own file")
-    began, start = time.monotonic(), os.fsencode(prefix)
+    began, start = time.monotonic(), os.fsencode(only_one("--prefix", prefixes))
     with following_cluster(config), opened(places, name, cache, allow_incomplete, at, bucket, prefix=start) as backup:
         entries = backup.select(bucket, start, allow_incomplete)
         counts = export_entries(noting_expiries(entries, backup.made_at_s), to)

@@ -60,3 +60,17 @@ def test_list_and_ls_are_one_verb(group: str) -> None:
 
 def test_a_verb_without_its_group_points_there() -> None:
     assert "did you mean `backup restore`?" in CliRunner().invoke(app, ["restore", "copies/"]).output
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "undelete ./backups --bucket a --bucket b",
+        "undelete ./backups --bucket a --prefix x --prefix y",
+        "restore ./backups --prefix x --prefix y",
+        "export ./backups --prefix x --prefix y",
+    ],
+)
+def test_a_recovery_ignores_no_selection_in_silence(words):
+    error = CliRunner().invoke(app, ["backup", *words.split()]).exception
+    assert f"{words.split()[-2]} takes one value" in str(error)
