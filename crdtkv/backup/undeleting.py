@@ -226,7 +226,7 @@ class Undelete:
             return False
         finally:
             if may_be_applied:
-                self._note(result, now, wanted, commit.dots)
+                self._note(result, now, wanted, commit.dots if self._overwrites else commit.all_dots())
         if commit.dots:
             await self._target.spread(now.ref, commit.dots[-1])
         # The old expiry of the key may have hidden those of its parts.

@@ -10,18 +10,22 @@ A value that applications write conditionally gets a conditional write, which pu
 from typing import Any
 
 from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
 from crdtkv.client.core.modifying import Modify
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.value_ref import ValueRef
+from crdtkv.crdt.causal import Event
 from crdtkv.crdt.cutoffs import SET_EXPIRY
+from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.guards import ANSWER, STATE, guard_of
 from crdtkv.crdt.map import ANY_TYPE
 from crdtkv.crdt.queries import Query, answer
 from crdtkv.errors import GuardFailed
 from crdtkv.ids import Actor
+from crdtkv.transfer import cluster_time
 from crdtkv.transfer.record_commit import Commit, Write, ttl_s_of
 from crdtkv.wire.conditional_messages import writes_in
 
@@ -37,6 +41,18 @@ class GuardedCommit(Commit):
         super().__init__(ref, present, writes)
         self._decider = decider
         self._insists = insists
+
+    def all_dots(self) -> list[Dot]:
+        """Return the dots of the acknowledged writes. One may take several, of which the node names only the first."""
+        if self._ref.type_tag in REPLACED_WHOLE or self._ref.type_tag == "bcounter":
+            return self.dots
+        entry, now, found = self._read_entry(), from_wall_ms(int(1000 * cluster_time.now_s())), list[Dot]()
+        for write, dot in self._sent:
+            operation, *arguments = write.step
+            seen = self._present.context.seen if write.is_causal else None
+            entry = entry.merge(entry.delta(operation, arguments, Event(dot, now), seen, None))
+            found += [Dot(dot.actor, number) for number in range(dot.counter, entry.context.highest(dot.actor) + 1)]
+        return found
 
     def _guard_for(self, writes: list[Write]) -> list[Any] | None:
         changes = [write for write in writes if write.operation != SET_EXPIRY]

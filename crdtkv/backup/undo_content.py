@@ -41,6 +41,8 @@ class Part(NamedTuple):
     expiry: Expiry
     writes: frozenset[Any]
     record: Record | None = None
+    #: The part with its own expiry, if the cutoff hides that. It applies again when the key is renewed.
+    uncut: "Part | None" = None
 
     def __str__(self) -> str:
         if type(self.value) is tuple:
@@ -67,6 +69,11 @@ class Content(NamedTuple):
             return True  # a cutoff hides the part's own expiry
         return mine.expiry == self.cutoff and theirs.expiry == other.cutoff
 
+    def to_write(self, place: Place) -> Part | None:
+        """Return a part with the expiry that a write must give it."""
+        part = self.parts.get(place)
+        return part.uncut if part and part.uncut and part.expiry == self.cutoff else part
+
     def continues(self, earlier: "Content", place: Place) -> bool:
         """Return whether a place was not written since an earlier content, not even with an equal value."""
         part = self.parts.get(place)
@@ -84,7 +91,12 @@ class Content(NamedTuple):
 def content_at(stored: Entry, at_s: float) -> Content:
     """Return what a stored entry shows at a Unix time."""
     seen = stored.at(from_wall_ms(int(1000 * at_s)))
-    return content_of(seen.state, seen.expiries, with_cutoff({}, stored).get(CUTOFF))
+    content = content_of(seen.state, seen.expiries, with_cutoff({}, stored).get(CUTOFF))
+    if content.cutoff is not None and stored.own_expiries:
+        for place, own in _parts((), seen.state, stored.own_expiries):
+            if place != Place() and own.expiry is not None and own.expiry > content.cutoff:
+                content.parts[place] = content.parts[place]._replace(uncut=own)
+    return content
 
 
 def content_of(state: Any, expiries: Expiries, cutoff: Expiry) -> Content:
@@ -102,7 +114,7 @@ def traceless_writes(before: CausalContext, seen: CausalContext, now: Content) -
 def has_rival(known: CausalContext, last: Dot | None, seen: CausalContext, others: Iterable[Part]) -> bool:
     """Return whether a write may have been concurrent with ours, and shows in none of the parts that we left alone.
 
-    We have read or made the `known` writes. Later dots of the actor of our `last` one belong to it, or have seen it.
+    We have read or made the `known` writes. Later ones by the actor of our `last` dot have seen ours.
     """
     shown = {dot for part in others for dot in part.writes}
     ends = {actor: seen.highest(actor) for actor in writers_in(seen)} | dict([last] if last else [])

@@ -182,12 +182,18 @@ def _is_begun(place: Place, now: Content, good: Content) -> bool:
 def _mixed(base: Content, other: Content, places: set[Place], cutoff: Expiry) -> Content:
     """Return `base` with some places as in `other`. What expired with its key does so under the new cutoff."""
     parts = {
-        place: part._replace(expiry=cutoff) if part.expiry == source.cutoff else part
+        place: _under(cutoff, part) if part.expiry == source.cutoff else part
         for source, is_taken in ((base, False), (other, True))
         for place, part in source.parts.items()
         if (place in places) == is_taken
     }
     return Content(parts, cutoff if parts else None)
+
+
+def _under(cutoff: Expiry, part: Part) -> Part:
+    if part.uncut and earliest(part.uncut.expiry, cutoff) != cutoff:
+        return part.uncut
+    return part._replace(expiry=cutoff)
 
 
 def _line(place: Place, **contents: Content) -> str:

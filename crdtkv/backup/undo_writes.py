@@ -36,7 +36,7 @@ def writes_for(ref: ValueRef, present: ValueEntry[Any], now: Content, wanted: Co
             written = [one for one in wanted.parts if one.path == path] if kind == "gset" and surplus else places
             plan.add(path, state.only(surplus) if surplus else None, _members(kind, wanted, written), wanted.cutoff)
             continue
-        part, old = wanted.parts.get(places[0]), now.parts.get(places[0])
+        part, old = wanted.to_write(places[0]), now.parts.get(places[0])
         # A difference would be wrong once some of the increments have expired.
         is_mixed = kind == "counter" and old and len({present.expiries.get(dot) for dot in old.writes}) > 1
         if part is None or is_mixed:
@@ -63,6 +63,6 @@ def _members(kind: str, wanted: Content, places: list[Place]) -> Record:
     forms = [
         {"cbor": place.member.hex(), "score": part.value, "expires_at_s": part.expiry}
         for place in places
-        if (part := wanted.parts.get(place))
+        if (part := wanted.to_write(place))
     ]
     return {"type": kind, "scores" if kind == "board" else "members": forms}

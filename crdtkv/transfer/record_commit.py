@@ -70,6 +70,7 @@ class Commit:
         self._writes = writes
         #: The acknowledged writes, and the fields that they have changed.
         self.dots: list[Dot] = []
+        self._sent: list[tuple[Write, Dot]] = []
         self._begun: set[FieldPath] = set()
         self._items = _items_in(writes)
         self._timeout_s = min(MAX_TIMEOUT_S, ref.scope.executor.timeout_s * (1 + self._items // _MANY_ITEMS))
@@ -174,7 +175,7 @@ class Commit:
             mutation = Mutation(operation, arguments, guard, life_ms)
             call = GuardedWrite(ref.identity, mutation, level, self._timeout_s, executor.observations)
             reply = await executor.host.run(call)
-        self.dots.append(Dot(reply.actor, reply.counter))
+        self._acknowledged(write, Dot(reply.actor, reply.counter))
 
     async def _send_alone(self, write: Write) -> bool:
         ref = self._ref
@@ -189,8 +190,12 @@ class Commit:
             if ref.type_tag != "hll" or _NO_SKETCHES not in str(error):
                 raise
             return False
-        self.dots.append(Dot(*done.dot))
+        self._acknowledged(write, Dot(*done.dot))
         return True
+
+    def _acknowledged(self, write: Write, dot: Dot) -> None:
+        self.dots.append(dot)
+        self._sent.append((write, dot))
 
     @property
     def _least_size(self) -> int:

@@ -260,6 +260,48 @@ async def test_a_later_remove_is_not_hidden_by_a_put_or_a_lost_expiry(kv, operat
     assert operator.listed == ["map/profile", "set/session"]
 
 
+@pytest.mark.parametrize("form", ["plain", "overwrite", "until", "until, renewed"])
+async def test_a_part_comes_back_with_its_own_expiry_although_the_key_ends_earlier(kv, operator, form):
+    roles, profile = kv.set("k"), kv.map("k")
+    await roles.add("user")
+    await roles.add("admin", ttl=3000)
+    await profile.update(put={"user": 1})
+    await profile.update(put={"admin": 1}, increment={"uses": 2}, ttl=3000)
+    for key in (roles, profile):
+        await key.expire(1000)
+    good = await operator.save()
+    await (roles.delete() if form == "plain" else roles.remove("admin"))
+    await (profile.delete() if form == "plain" else profile.update(delete=["admin", "uses"]))
+    bad = await operator.save()
+    for key in (roles, profile) if "renewed" in form else ():
+        await key.expire(9000)
+    await (operator.revert(good, bad) if "until" in form else operator.undo("run", good, overwrites=form != "plain"))
+    assert not operator.lines or "renewed" in form
+    for key in (roles, profile):
+        assert await key.ttl() == pytest.approx(9000 if "renewed" in form else 1000, abs=300)
+        await key.expire(9000)
+    await roles.remove("user")
+    await profile.update(delete=["user"])
+    assert [await key.ttl() for key in (roles, profile)] == pytest.approx([3000, 3000], abs=300)
+
+
+@pytest.mark.parametrize("has_window", [False, True])
+async def test_no_key_is_contested_by_the_several_writes_of_its_own_undo(kv, operator, has_window):
+    await write_all_types(kv, "k", 5)
+    for members in (kv.set("k"), kv.rwset("k"), kv.gset("k"), kv.map("k").set("k")):
+        await members.add("earlier", "too", ttl=3000)
+    await kv.board("k").set_many({"huge": MAX_WHOLE, "other": 1}, ttl=3000)
+    await kv.board("k").increment("huge", 5)
+    handles = [kv.of_type(kind, "k") for kind in sorted(set(TYPES) - {"bcounter"})]
+    for handle in handles:
+        await handle.expire(9000)
+    good = await operator.save()
+    for handle in handles:
+        await handle.delete()
+    counts = await (operator.revert(good, await operator.save()) if has_window else operator.undo("run", good))
+    assert (counts["written"], operator.lines) == (len(handles), [])
+
+
 async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
     saved = []
     for is_deleted in (False, True, True):
