@@ -74,6 +74,11 @@ class Content(NamedTuple):
         part = self.parts.get(place)
         return part.uncut if part and part.uncut and part.expiry == self.cutoff else part
 
+    def own_expiry(self, place: Place) -> Expiry:
+        """Return when a part of a stored entry would expire without the cutoff."""
+        part = self.parts[place]
+        return part.uncut.expiry if part.uncut else None if part.expiry == self.cutoff else part.expiry
+
     def continues(self, earlier: "Content", place: Place) -> bool:
         """Return whether a place was not written since an earlier content, not even with an equal value."""
         part = self.parts.get(place)

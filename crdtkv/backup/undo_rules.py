@@ -69,7 +69,9 @@ def undeleted(good: Content, now: Content, is_big: bool, is_unfinished: bool = F
 def overwritten(good: Content, now: Content, is_big: bool) -> Verdict:
     """Replace a key. The newer members of a big collection stay, as they do in its keys that the backup lacks."""
     if not is_big:
-        return Verdict(good)
+        alike = [place for place, part in good.parts.items() if part.uncut and now.agrees(good, place)]
+        unsure = [f"{place}: may have lost its own expiry" for place in sorted(alike) if not now.continues(good, place)]
+        return Verdict(good, doubt="; ".join(unsure))
     known = {place.path[:2] or place.member for place in good.parts}
     newer = {place for place in now.parts if (place.path[:2] or place.member) not in known}
     kept = [_line(place, was=good, now=now) for place in sorted(newer)]
@@ -91,6 +93,7 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
     if is_past(_cutoff_in(history.start), now_s) and not now.equals(bad):
         undone.clear()  # the key would have expired, but is in use: its old parts are no damage
     kept = [_line(place, was=start, became=end, now=now) for place in sorted(damaged - undone)]
+    kept += _hidden_expiries(start, end, (now.parts.keys() & start.parts.keys()) - start.differences(end) - damaged)
 
     cutoff, is_kept = now.cutoff, False
     if not good.parts and now.parts.keys() - undone:
@@ -122,6 +125,17 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
         if Place() in undone & now.parts.keys() or (now.parts and wanted.parts and not is_same(cutoff, now.cutoff)):
             doubts.append("undone, but its expiry may have been set again")
     return Verdict(wanted, "; ".join(kept), "; ".join(doubts))
+
+
+def _hidden_expiries(start: Content, end: Content, places: set[Place]) -> list[str]:
+    """Name the parts whose own expiry has changed behind a cutoff. No read shows whether it has changed again."""
+    written = [place for place in sorted(places) if start.parts[place].writes != end.parts[place].writes]
+    changes = [(place, start.own_expiry(place), end.own_expiry(place)) for place in written]
+    return [
+        f"{place}: its own expiry was {_time(was)}, and became {_time(became)}"
+        for place, was, became in changes
+        if place != Place() and not is_same(was, became)
+    ]
 
 
 def _cutoff_of_newer_parts(history: History, now: Content, now_s: float) -> tuple[Expiry, bool]:
