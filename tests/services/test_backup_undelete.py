@@ -40,11 +40,11 @@ async def test_deleted_keys_come_back_with_their_types_and_expiries_and_others_s
         await brief.delete("outside")
         await brief.put("trip:int", "written since")
         await brief.set("trip:trimmed").remove(2)
-        await brief.set("trip:mixed").add("long", ttl=expiries["set", "trip:mixed"] - time.time())  # by a killed run
+        await brief.set("trip:mixed").add("long", ttl=expiries["set", "trip:mixed"] - time.time())  # a part of it
         damaged = await content(brief)
         undelete = partial(run, "undelete", place, "--bucket", "brief", "--prefix", "trip:")
         plan = (await undelete("--dry-run", "--json")).json
-        assert [plan[name] for name in ("written", "kept", "unchanged", "expired")] == [len(before) - 3, 2, 1, 1]
+        assert [plan[name] for name in ("written", "kept", "unchanged", "expired")] == [len(before) - 4, 3, 1, 1]
         unconfirmed = await undelete()
         assert (unconfirmed.code, "pass --yes" in unconfirmed.err, "to bring back" in unconfirmed.out) == (
             2,
@@ -55,11 +55,11 @@ async def test_deleted_keys_come_back_with_their_types_and_expiries_and_others_s
 
         done = await undelete("--yes", "--json")
         assert (done.code, done.json["written"]) == (0, plan["written"]), done.err
-        changed = [("register", "trip:int"), ("set", "trip:trimmed")]
+        changed = [("register", "trip:int"), ("set", "trip:trimmed"), ("set", "trip:mixed")]
         assert await content(brief) == before | {key: damaged[key] for key in changed}
         assert await brief.get("outside") is None
         again = (await undelete("--yes", "--overwrite", "--json")).json
-        assert (again["written"], again["overwritten"], again["unchanged"]) == (0, 2, len(before) - 2)
+        assert (again["written"], again["overwritten"], again["unchanged"]) == (1, 2, len(before) - 3)
         assert await content(brief) == before
         for key, expiry in expiries.items():
             assert (await brief.of_type(*key).entry()).expires_at_s == pytest.approx(expiry, abs=60), key
