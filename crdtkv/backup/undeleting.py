@@ -14,7 +14,7 @@ A dry run makes the same decisions, and writes nothing.
 import asyncio
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Set
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -127,12 +127,16 @@ class Undelete:
     async def roll_back(self, entries: Iterable[tuple[bytes, Entry]], prefix: bytes) -> None:
         """Make the keys with a prefix equal to those of a backup. Raises the errors of a scan."""
         self._overwrites = True
+
+        def rule(stored: Entry, now: Reading) -> Verdict:
+            return overwritten(self._saved(stored), now.content, is_big=False)  # newer members go too
+
         with temporary_index() as index:
 
             def noted() -> Iterator[_Job]:
                 for identity, key, stored in self._unexpired(entries):
                     index.note(identity, is_saved=True)
-                    yield _Job(key, partial(lambda entry, _: Verdict(self._saved(entry)), stored), stored.size)
+                    yield _Job(key, partial(rule, stored), stored.size)
 
             await self._apply(noted())
             await self._settle_all()
@@ -197,12 +201,13 @@ class Undelete:
         now = await self._target.read(result.key)
         result.memory = _memory_of(now.content)
         self._read_bytes += (result.memory - self._read_bytes) // 8
-        wanted, result.kept, doubt = rule(now)
+        wanted, result.kept, doubt, rewritten = rule(now)
+        rewritten = rewritten.difference(result.written)
         result.doubt = doubt or (result.doubt if result.has_written else "")
         seen = now.entry.context.seen
         if result.inherited and writes_in(seen) > result.inherited.writes + 1 and not self._overwrites:
             result.doubt = result.doubt or "an interrupted run did not check it for concurrent writes"
-        if wanted.equals(now.content):
+        if wanted.equals(now.content) and not rewritten:
             for actor in writers_in(seen)[:1] if result.has_written else ():  # an earlier attempt may have failed here
                 await self._target.spread(now.ref, Dot(actor, seen.highest(actor)))
             return True
@@ -211,7 +216,7 @@ class Undelete:
             return True
         if result.doubt:
             self._tell_next(f"uncertain: {result.key!r}: undone, but may have changed outside the period")
-        writes = writes_for(now.ref, now.entry, now.content, wanted)
+        writes = writes_for(now.ref, now.entry, now.content, wanted, rewritten)
         commit = GuardedCommit(now.ref, now.entry, writes, now.decider, insists)
         may_be_applied, earlier = True, self._unfinished.get(result.key)
         begun = earlier or Unfinished(writes_in(seen), False)
@@ -226,18 +231,18 @@ class Undelete:
             return False
         finally:
             if may_be_applied:
-                self._note(result, now, wanted, commit.dots if self._overwrites else commit.all_dots())
+                self._note(result, now, wanted, rewritten, commit.dots if self._overwrites else commit.all_dots())
         if commit.dots:
             await self._target.spread(now.ref, commit.dots[-1])
         # The old expiry of the key may have hidden those of its parts.
         return not wanted.parts or now.content.cutoff is None or is_same(now.content.cutoff, wanted.cutoff)
 
-    def _note(self, result: _Result, now: Reading, wanted: Content, dots: list[Dot]) -> None:
+    def _note(self, result: _Result, now: Reading, wanted: Content, rewritten: Set[Place], dots: list[Dot]) -> None:
         if not result.has_written or result.key.type_tag in REPLACED_WHOLE:  # else a rival may hide in the new reading
             result.seen = now.entry.context.seen
         if not result.has_written:
             result.outcome, result.has_written = _outcome(result.key, now.content, wanted), True
-        for place in wanted.differences(now.content):
+        for place in wanted.differences(now.content) | rewritten:
             part = wanted.parts.get(place)
             result.written[place] = None if part is None else (part.value, part.expiry)
         result.memory = _memory_of(wanted)
@@ -313,6 +318,8 @@ def _memory_of(content: Content) -> int:
 def _outcome(key: Key, now: Content, wanted: Content) -> str:
     if not wanted.parts:
         return "removed"
+    if wanted.equals(now):
+        return "overwritten"
     only_adds = not wanted.differences(now) & now.parts.keys() and is_same(now.cutoff, wanted.cutoff)
     completes = not undeleted(wanted, now, is_big=False, is_unfinished=True).kept
     return "written" if (_is_big(key) and only_adds) or completes else "overwritten"

@@ -23,6 +23,8 @@ class Verdict(NamedTuple):
     wanted: Content
     kept: str = ""
     doubt: str = ""
+    #: The parts to write although they look right: they have been written since, and a cutoff hides their own expiry.
+    rewritten: frozenset[Place] = frozenset()
 
 
 class History(NamedTuple):
@@ -69,9 +71,11 @@ def undeleted(good: Content, now: Content, is_big: bool, is_unfinished: bool = F
 def overwritten(good: Content, now: Content, is_big: bool) -> Verdict:
     """Replace a key. The newer members of a big collection stay, as they do in its keys that the backup lacks."""
     if not is_big:
-        alike = [place for place, part in good.parts.items() if part.uncut and now.agrees(good, place)]
-        unsure = [f"{place}: may have lost its own expiry" for place in sorted(alike) if not now.continues(good, place)]
-        return Verdict(good, doubt="; ".join(unsure))
+        others = [place for place in good.parts if now.agrees(good, place) and not now.continues(good, place)]
+        hidden = {
+            one for one in others if good.parts[one].uncut or (now.cutoff and now.parts[one].expiry == now.cutoff)
+        }
+        return Verdict(good, rewritten=frozenset(hidden - {Place()}))
     known = {place.path[:2] or place.member for place in good.parts}
     newer = {place for place in now.parts if (place.path[:2] or place.member) not in known}
     kept = [_line(place, was=good, now=now) for place in sorted(newer)]

@@ -1,5 +1,6 @@
 """The writes that give a key the content that an undo wants. They touch only the parts that differ."""
 
+from collections.abc import Set
 from typing import Any
 
 from crdtkv.backup.undo_content import WITH_MEMBERS, Content, Place
@@ -17,14 +18,16 @@ from crdtkv.transfer.record_writer import Plan
 from crdtkv.transfer.records import Record
 
 
-def writes_for(ref: ValueRef, present: ValueEntry[Any], now: Content, wanted: Content) -> list[Write]:
-    """Return the writes to a key that was read as `present`, with the content `now`."""
+def writes_for(
+    ref: ValueRef, present: ValueEntry[Any], now: Content, wanted: Content, rewritten: Set[Place]
+) -> list[Write]:
+    """Return the writes to a key that was read as `present`, with the content `now` (see `Verdict.rewritten`)."""
     if not wanted.parts:
         if ref.type_tag == "bcounter":
             return [Write((), "decrement", [present.value])]
         return [Write((), "delete", [], is_causal=TYPES[ref.type_tag].takes_context)]
     plan = Plan(present, 0, wanted.cutoff, now.cutoff, ref.changes_several, replaces=True)
-    changed = wanted.differences(now)
+    changed = wanted.differences(now) | rewritten
     by_path: dict[FieldPath, list[Place]] = {}
     for place in sorted(changed):
         by_path.setdefault(place.path, []).append(place)
@@ -39,11 +42,12 @@ def writes_for(ref: ValueRef, present: ValueEntry[Any], now: Content, wanted: Co
         part, old = wanted.to_write(places[0]), now.parts.get(places[0])
         # A difference would be wrong once some of the increments have expired.
         is_mixed = kind == "counter" and old and len({present.expiries.get(dot) for dot in old.writes}) > 1
-        if part is None or is_mixed:
+        is_anew = is_mixed or (places[0] in rewritten and kind not in REPLACED_WHOLE)
+        if part is None or is_anew:
             plan.remove(path, "delete", is_causal=TYPES[kind].takes_context)
         if part is not None:
             assert part.record is not None
-            plan.add(path, None if is_mixed or kind in REPLACED_WHOLE else state, part.record, part.expiry)
+            plan.add(path, None if is_anew or kind in REPLACED_WHOLE else state, part.record, part.expiry)
     # Setting the same cutoff again could undo a renewal. It is needed only if the key may be empty in between.
     soon_s = cluster_time.now_s() + RETRY_WITHIN_S
     keeps_cutoff = is_same(now.cutoff, wanted.cutoff) and any(

@@ -302,6 +302,29 @@ async def test_no_key_is_contested_by_the_several_writes_of_its_own_undo(kv, ope
     assert (counts["written"], operator.lines) == (len(handles), [])
 
 
+@pytest.mark.parametrize("has_time", [False, True])
+@pytest.mark.parametrize(("was_s", "became_s"), [(3000, 6000), (3000, 0), (0, 6000)])
+async def test_an_overwrite_resets_an_expiry_that_the_key_hides(kv, operator, has_time, was_s, became_s):
+    async def write(ttl_s):
+        await kv.set("k").add("admin", ttl=ttl_s)
+        await kv.gset("k").add("admin", ttl=ttl_s)
+        await kv.board("k").set("admin", 1, ttl=ttl_s)
+        await kv.map("k").update(put={"admin": 1}, delete=["uses"], increment={"uses": 2}, ttl=ttl_s)
+
+    keys = [kv.of_type(kind, "k") for kind in ("set", "gset", "board", "map")]
+    await write(was_s)
+    for key in keys:
+        await key.expire(1000)
+    good, values = await operator.save(), [await key.value() for key in keys]
+    await write(became_s)
+    undo = operator.undo("roll_back", good, b"") if has_time else operator.undo("run", good, overwrites=True)
+    assert (await undo, operator.lines, [await key.value() for key in keys]) == ({"overwritten": 4}, [], values)
+    for key in keys:
+        assert await key.ttl() == pytest.approx(1000, abs=300)
+        await key.expire(9000)
+    assert [await key.ttl() for key in keys] == pytest.approx([was_s or 9000] * 4, abs=300)
+
+
 async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
     saved = []
     for is_deleted in (False, True, True):

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.backup.undo_content import content_at
-from crdtkv.backup.undo_rules import History, overwritten, reverted
+from crdtkv.backup.undo_rules import History, reverted
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.causal import Event
@@ -69,5 +69,3 @@ def test_a_change_of_an_expiry_that_the_key_hides_is_listed(was_s, became_s):
     good = after(session(), EU, 11, "add", b"\x03", ttl_s=was_s)
     bad = after(good, EU, 20, "add", b"\x03", ttl_s=became_s)
     assert "member 3: its own expiry was" in verdict_after_an_add(good, bad).kept
-    assert bool(overwritten(content_at(good, 100), content_at(bad, 100), False).doubt) == bool(was_s)
-    assert not overwritten(content_at(good, 100), content_at(good, 100), False).doubt
