@@ -14,7 +14,7 @@ A dry run makes the same decisions, and writes nothing.
 import asyncio
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -211,6 +211,10 @@ class Undelete:
             for actor in writers_in(seen)[:1] if result.has_written else ():  # an earlier attempt may have failed here
                 await self._target.spread(now.ref, Dot(actor, seen.highest(actor)))
             return True
+        changed = wanted.differences(now.content) | rewritten
+        if blended := sorted(place for place in changed & wanted.parts.keys() if wanted.parts[place].is_blended):
+            doubts = [result.doubt, *(f"{place}: its writes now all expire with the last" for place in blended)]
+            result.doubt = "; ".join(dict.fromkeys(filter(None, doubts)))
         if self._is_dry:
             result.outcome = _outcome(result.key, now.content, wanted)
             return True
@@ -231,18 +235,18 @@ class Undelete:
             return False
         finally:
             if may_be_applied:
-                self._note(result, now, wanted, rewritten, commit.dots if self._overwrites else commit.all_dots())
+                self._note(result, now, wanted, changed, commit.dots if self._overwrites else commit.all_dots())
         if commit.dots:
             await self._target.spread(now.ref, commit.dots[-1])
         # The old expiry of the key may have hidden those of its parts.
         return not wanted.parts or now.content.cutoff is None or is_same(now.content.cutoff, wanted.cutoff)
 
-    def _note(self, result: _Result, now: Reading, wanted: Content, rewritten: Set[Place], dots: list[Dot]) -> None:
+    def _note(self, result: _Result, now: Reading, wanted: Content, changed: set[Place], dots: list[Dot]) -> None:
         if not result.has_written or result.key.type_tag in REPLACED_WHOLE:  # else a rival may hide in the new reading
             result.seen = now.entry.context.seen
         if not result.has_written:
             result.outcome, result.has_written = _outcome(result.key, now.content, wanted), True
-        for place in wanted.differences(now.content) | rewritten:
+        for place in changed:
             part = wanted.parts.get(place)
             result.written[place] = None if part is None else (part.value, part.expiry)
         result.memory = _memory_of(wanted)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
-from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.causality.hybrid_clock import from_wall_ms, wall_ms_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import Expiries
 from crdtkv.crdt.intents import writers_in
@@ -21,6 +21,7 @@ from crdtkv.transfer.record_commit import FieldPath
 from crdtkv.transfer.records import CUTOFF, Record, record_of, values_in, with_cutoff
 
 WITH_MEMBERS = ("set", "rwset", "gset", "board")
+_BLENDING = ("counter", "maxreg", "minreg", "hll")
 
 
 class Place(NamedTuple):
@@ -43,6 +44,8 @@ class Part(NamedTuple):
     record: Record | None = None
     #: The part with its own expiry, if the cutoff hides that. It applies again when the key is renewed.
     uncut: "Part | None" = None
+    #: Whether it is a number or sketch whose writes expire at different times. One write cannot bring that back.
+    is_blended: bool = False
 
     def __str__(self) -> str:
         if type(self.value) is tuple:
@@ -101,6 +104,7 @@ def content_at(stored: Entry, at_s: float) -> Content:
         for place, own in _parts((), seen.state, stored.own_expiries):
             if place != Place() and own.expiry is not None and own.expiry > content.cutoff:
                 content.parts[place] = content.parts[place]._replace(uncut=own)
+            content.parts[place] = content.parts[place]._replace(is_blended=own.is_blended)
     return content
 
 
@@ -140,7 +144,8 @@ def _parts(path: FieldPath, state: Any, expiries: Expiries) -> Iterator[tuple[Pl
     elif kind == "board":
         for member, expiry in part_expiries(state, expiries).items():
             score = state.scores[member]
-            yield Place(path, member), Part(score.value, expiry, frozenset([*score.sets, *_counted(score.slots)]))
+            writes = frozenset([*score.sets, *_counted(score.slots)])
+            yield Place(path, member), Part(score.value, expiry, writes, is_blended=_end_apart(writes, expiries))
     elif kind in WITH_MEMBERS:
         for member, expiry in part_expiries(state, expiries).items():
             yield Place(path, member), Part(None, expiry, frozenset(state.groups[member]))
@@ -152,7 +157,13 @@ def _parts(path: FieldPath, state: Any, expiries: Expiries) -> Iterator[tuple[Pl
         record = record_of("", state, expiries)
         value = tuple(values_in(record)) if kind in ("register", "lww") else record.get("sketch", record["value"])
         writes = frozenset(_counted(state.slots) if kind == "counter" else state.dots())
-        yield Place(path), Part(value, record.pop("expires_at_s", None), writes, record)
+        is_blended = kind in _BLENDING and _end_apart(writes, expiries)
+        yield Place(path), Part(value, record.pop("expires_at_s", None), writes, record, is_blended=is_blended)
+
+
+def _end_apart(writes: Iterable[Dot], expiries: Expiries) -> bool:
+    ends = [wall_ms_of(expiries[dot]) / 1000 if dot in expiries else None for dot in writes]
+    return not all(is_same(ends[0], end) for end in ends)
 
 
 def _counted(slots: Slots) -> list[Dot]:

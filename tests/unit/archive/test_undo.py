@@ -291,7 +291,7 @@ async def test_no_key_is_contested_by_the_several_writes_of_its_own_undo(kv, ope
     for members in (kv.set("k"), kv.rwset("k"), kv.gset("k"), kv.map("k").set("k")):
         await members.add("earlier", "too", ttl=3000)
     await kv.board("k").set_many({"huge": MAX_WHOLE, "other": 1}, ttl=3000)
-    await kv.board("k").increment("huge", 5)
+    await kv.board("k").increment("huge", 5, ttl=3000)
     handles = [kv.of_type(kind, "k") for kind in sorted(set(TYPES) - {"bcounter"})]
     for handle in handles:
         await handle.expire(9000)
@@ -323,6 +323,21 @@ async def test_an_overwrite_resets_an_expiry_that_the_key_hides(kv, operator, ha
         assert await key.ttl() == pytest.approx(1000, abs=300)
         await key.expire(9000)
     assert [await key.ttl() for key in keys] == pytest.approx([was_s or 9000] * 4, abs=300)
+
+
+async def test_a_number_whose_writes_expire_at_different_times_is_listed(crdtkv_cluster, sides):
+    eu, us, operator = sides
+    for kv, ttl_s in ((eu, 0), (us, 3000)):
+        await kv.counter("k").increment(5, ttl=ttl_s)
+        await kv.board("k").increment("a", 5, ttl=ttl_s)
+        await kv.map("k").counter("uses").increment(5, ttl=ttl_s)
+        await kv.counter("even").increment(5)
+    crdtkv_cluster.settle()
+    good = await operator.save()
+    for key in (eu.counter("k"), eu.board("k"), eu.map("k"), eu.counter("even")):
+        await key.delete()
+    assert await operator.undo("run", good) == {"written": 4}
+    assert operator.listed == ["board/k", "counter/k", "map/k"]
 
 
 async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
