@@ -23,7 +23,7 @@ class Verdict(NamedTuple):
     wanted: Content
     kept: str = ""
     doubt: str = ""
-    #: The parts to write although they look right: they have been written since, and a cutoff hides their own expiry.
+    #: The parts to write although they look right: they have been written since, and some expiry is hidden.
     rewritten: frozenset[Place] = frozenset()
 
 
@@ -70,16 +70,16 @@ def undeleted(good: Content, now: Content, is_big: bool, is_unfinished: bool = F
 
 def overwritten(good: Content, now: Content, is_big: bool) -> Verdict:
     """Replace a key. The newer members of a big collection stay, as they do in its keys that the backup lacks."""
+    alike = [place for place in good.parts if now.agrees(good, place) and not now.continues(good, place)]
+    cut_off = {one for one in alike if good.parts[one].uncut or (now.cutoff and now.parts[one].expiry == now.cutoff)}
+    blended = {one for one in alike if good.parts[one].is_blended or now.parts[one].is_blended}
+    rewritten = frozenset(cut_off - {Place()} | blended)
     if not is_big:
-        others = [place for place in good.parts if now.agrees(good, place) and not now.continues(good, place)]
-        hidden = {
-            one for one in others if good.parts[one].uncut or (now.cutoff and now.parts[one].expiry == now.cutoff)
-        }
-        return Verdict(good, rewritten=frozenset(hidden - {Place()}))
+        return Verdict(good, rewritten=rewritten)
     known = {place.path[:2] or place.member for place in good.parts}
     newer = {place for place in now.parts if (place.path[:2] or place.member) not in known}
     kept = [_line(place, was=good, now=now) for place in sorted(newer)]
-    return Verdict(_mixed(good, now, newer, good.cutoff), "; ".join(kept))
+    return Verdict(_mixed(good, now, newer, good.cutoff), "; ".join(kept), rewritten=rewritten)
 
 
 def reverted(history: History, end_s: float, now: Content, seen: CausalContext, now_s: float, is_big: bool) -> Verdict:
@@ -132,14 +132,16 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
 
 
 def _hidden_expiries(start: Content, end: Content, places: set[Place]) -> list[str]:
-    """Name the parts whose own expiry has changed behind a cutoff. No read shows whether it has changed again."""
-    written = [place for place in sorted(places) if start.parts[place].writes != end.parts[place].writes]
-    changes = [(place, start.own_expiry(place), end.own_expiry(place)) for place in written]
-    return [
-        f"{place}: its own expiry was {_time(was)}, and became {_time(became)}"
-        for place, was, became in changes
-        if place != Place() and not is_same(was, became)
-    ]
+    """Name the parts in which an expiry has changed behind a later one of a write, or an earlier one of the key."""
+    lines = []
+    for place in sorted(places):
+        first, last = start.parts[place], end.parts[place]
+        was, became = start.own_expiry(place), end.own_expiry(place)
+        if first.writes != last.writes and place != Place() and not is_same(was, became):
+            lines.append(f"{place}: its own expiry was {_time(was)}, and became {_time(became)}")
+        elif first.writes != last.writes and (first.is_blended or last.is_blended):
+            lines.append(f"{place}: written with the same result, but a part of it may now expire at another time")
+    return lines
 
 
 def _cutoff_of_newer_parts(history: History, now: Content, now_s: float) -> tuple[Expiry, bool]:

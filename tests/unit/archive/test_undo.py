@@ -340,6 +340,18 @@ async def test_a_number_whose_writes_expire_at_different_times_is_listed(crdtkv_
     assert operator.listed == ["board/k", "counter/k", "map/k"]
 
 
+@pytest.mark.parametrize("has_window", [False, True])
+async def test_a_number_that_only_looks_unchanged_is_rewritten_or_listed(crdtkv_cluster, sides, has_window):
+    eu, us, operator = sides
+    await eu.counter("k").increment(5, consistency="EACH_QUORUM")
+    good = await operator.save()
+    await eu.counter("k").increment(-3, consistency="EACH_QUORUM")
+    await us.counter("k").increment(3, ttl=100, consistency="EACH_QUORUM")
+    await (operator.revert(good, await operator.save()) if has_window else operator.undo("roll_back", good, b""))
+    crdtkv_cluster.advance(200)
+    assert (await eu.counter("k").value(), operator.listed) == ((2, ["counter/k"]) if has_window else (5, []))
+
+
 async def test_a_second_delete_counts_in_a_cluster_without_its_tombstone(kv, operator):
     saved = []
     for is_deleted in (False, True, True):
