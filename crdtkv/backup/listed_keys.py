@@ -9,7 +9,6 @@ One that it has written, but not read again, may hide a concurrent write.
 """
 
 import contextlib
-import hashlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple, TextIO
@@ -160,7 +159,7 @@ class UncheckedPages(_Journal):
 
 
 def _name_of(key: Key) -> str:
-    return hashlib.blake2b(f"{key.type_tag}/".encode() + key.key, digest_size=12).hexdigest()
+    return fingerprint([key.type_tag, key.key.hex()])
 
 
 def _line_of(name: str, state: Unfinished | None) -> str:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from crdtkv.backup.listed_keys import Unfinished, UnfinishedKeys
 from crdtkv.backup.undo_commit import GuardedCommit
-from crdtkv.backup.undo_content import Content, Place, content_at, content_of, has_rival, writes_in
+from crdtkv.backup.undo_content import Content, Place, content_at, content_of, has_rival, write_count
 from crdtkv.backup.undo_index import temporary_index
 from crdtkv.backup.undo_rules import History, Verdict, overwritten, reverted, undeleted
 from crdtkv.backup.undo_target import Reading, Target
@@ -205,7 +205,7 @@ class Undelete:
         rewritten = rewritten.difference(result.written)
         result.doubt = doubt or (result.doubt if result.has_written else "")
         seen = now.entry.context.seen
-        if result.inherited and writes_in(seen) > result.inherited.writes + 1 and not self._overwrites:
+        if result.inherited and write_count(seen) > result.inherited.writes + 1 and not self._overwrites:
             result.doubt = result.doubt or "an interrupted run did not check it for concurrent writes"
         if wanted.equals(now.content) and not rewritten:
             for actor in writers_in(seen)[:1] if result.has_written else ():  # an earlier attempt may have failed here
@@ -223,7 +223,7 @@ class Undelete:
         writes = writes_for(now.ref, now.entry, now.content, wanted, rewritten)
         commit = GuardedCommit(now.ref, now.entry, writes, now.decider, insists)
         may_be_applied, earlier = True, self._unfinished.get(result.key)
-        begun = earlier or Unfinished(writes_in(seen), False)
+        begun = earlier or Unfinished(write_count(seen), False)
         self._unfinished.note(result.key, begun._replace(is_partial=begun.is_partial or len(writes) > 1))
         try:
             if not await commit.send():

@@ -131,7 +131,7 @@ def has_rival(known: CausalContext, last: Dot | None, seen: CausalContext, other
     return any(dot not in known and dot not in shown for dot in dots)
 
 
-def writes_in(seen: CausalContext) -> int:
+def write_count(seen: CausalContext) -> int:
     """Count the writes of a context."""
     return sum(map(seen.highest, writers_in(seen)))
 

@@ -132,7 +132,7 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
 
 
 def _hidden_expiries(start: Content, end: Content, places: set[Place]) -> list[str]:
-    """Name the parts in which an expiry has changed behind a later one of a write, or an earlier one of the key."""
+    """Name the parts that look unchanged, although a write has changed an expiry that no read shows."""
     lines = []
     for place in sorted(places):
         first, last = start.parts[place], end.parts[place]
