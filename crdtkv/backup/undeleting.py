@@ -219,7 +219,7 @@ class Undelete:
             result.outcome = _outcome(result.key, now.content, wanted)
             return True
         if result.doubt:
-            self._tell_next(f"uncertain: {result.key!r}: undone, but may have changed outside the period")
+            self._tell_next(f"uncertain: {result.key!r}: undone, but could not be fully checked")
         writes = writes_for(now.ref, now.entry, now.content, wanted, rewritten)
         commit = GuardedCommit(now.ref, now.entry, writes, now.decider, insists)
         may_be_applied, earlier = True, self._unfinished.get(result.key)

@@ -19,7 +19,7 @@ from crdtkv.errors import StorageError
 from crdtkv.ids import parse_identity
 from crdtkv.storage.files import replacing
 from crdtkv.transfer import cluster_time
-from crdtkv.transfer.records import CUTOFF, Record, record_of, with_cutoff
+from crdtkv.transfer.records import CUTOFF, Record, record_of, stored_record
 
 
 async def export_bucket(
@@ -47,8 +47,8 @@ def export_entries(entries: Iterable[tuple[bytes, Entry]], file: Path | None) ->
             entry = cluster_time.visible(stored)
             counts["expired" if entry.is_tombstone else "exported"] += 1
             if not entry.is_tombstone:
-                record = record_of(shown_key(parse_identity(identity).key), entry.state, entry.expiries)
-                write(_line(with_cutoff(record, stored), may_have_ttl=True))
+                record = stored_record(shown_key(parse_identity(identity).key), stored, entry)
+                write(_line(record, may_have_ttl=True))
     return counts
 
 

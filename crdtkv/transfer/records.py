@@ -12,7 +12,7 @@
 | hll | `"value"`, the count, and `"sketch"`, hexadecimal |
 
 A sibling, member or field may have an earlier `"expires_at_s"` of its own. `"key_expires_at_s"` is the expiry that
-`expire` gave the key, which later writes keep.
+`expire` gave the key, which later writes keep. A part may have a later expiry than that, in case the key is renewed.
 
 Other fields are an error, because they would be dropped. Values that JSON cannot represent are kept exactly:
 `"key_hex"` (`"field_hex"`) for names that are not UTF-8, `"cbor"` (hexadecimal) in place of any `"value"` that contains
@@ -94,6 +94,25 @@ def with_cutoff(record: Record, stored: Entry) -> Record:
     if cutoff is None or cutoff < (stored.expires_at or cutoff + 1):
         return record
     return {**record, CUTOFF: wall_ms_of(cutoff) / 1000}
+
+
+def stored_record(name: str | bytes, stored: Entry, seen: Entry) -> Record:
+    """Return the record of a stored entry, of which a reader has `seen` the unexpired parts."""
+    record = with_cutoff(record_of(name, seen.state, seen.expiries), stored)
+    if CUTOFF in record and stored.own_expiries:
+        uncut = record_of(name, seen.state, stored.own_expiries)
+        _add_later_expiries(record, uncut, uncut.get(_EXPIRY), record[CUTOFF])
+    return record
+
+
+def _add_later_expiries(record: Record, uncut: Record, outer: Expiry, cutoff: float) -> None:
+    """Give the parts of a record their own expiries beyond the key's, which apply again if the key is renewed."""
+    for name in ("siblings", "members", "scores", "fields"):
+        for part, own in zip(record.get(name, ()), uncut.get(name, ()), strict=True):
+            expiry = own.get(_EXPIRY, outer)
+            if expiry is not None and expiry > cutoff:
+                part[_EXPIRY] = expiry
+            _add_later_expiries(part, own, expiry, cutoff)
 
 
 def check_record(record: Record, named: str = "key") -> None:
