@@ -94,7 +94,7 @@ def obstacle_at(ledger: Ledger, at_ms: int) -> str:
         if gap.from_ms < at_ms < gap.until_ms:
             return gap.cause
     if at_ms > ledger.until_ms:
-        return f"the archive waits for {', '.join(awaited_at(ledger, at_ms)) or 'the nodes'}"
+        return f"the archive may lack writes of {', '.join(awaited_at(ledger, at_ms)) or 'some nodes'} before that time"
     earlier = [gap for gap in ledger.losses if 0 < gap.from_ms < at_ms]
     return f"{earlier[-1].cause}, and no backup had followed yet" if earlier else "no backup of the archive precedes it"
 
