@@ -1,4 +1,4 @@
-"""What a restore or an undo must remember of single keys until a run succeeds. The files have no values.
+"""What a restore or an undo must remember until a run succeeds. The files have no values.
 
 `ListedKeys`: once a key is written, the next run no longer sees why it was in doubt. Only this file has names.
 
@@ -6,9 +6,14 @@
 One that it has written, but not read again, may hide a concurrent write.
 
 `UncheckedPages`: the same for the keys that a restore has merged.
+
+`Marker`: one finding about the whole task.
+
+No task includes the restored time, because `latest` may move between two runs.
 """
 
 import contextlib
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple, TextIO
@@ -85,6 +90,23 @@ class ListedKeys(_Journal):
         """Keep a line for the next run; print it only if that fails."""
         if not self._store(line):
             self._tell(line)
+
+
+class Marker(_Journal):
+    """A finding that the next run may no longer be able to make."""
+
+    suffix = ".found"
+
+    def __init__(self, directory: Path, cluster: ClusterConfig, task: object) -> None:
+        super().__init__(directory, cluster, task)
+        self.is_set = os.path.exists(self._path)
+
+    def set(self) -> None:
+        """Note the finding; if the file cannot be written, only for this run."""
+        if not self.is_set:
+            self.is_set = True
+            self._store("")
+            self.close()
 
 
 class Unfinished(NamedTuple):

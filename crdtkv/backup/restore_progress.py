@@ -30,28 +30,6 @@ def state_directory() -> Path:
     return Path(home) / "crdtkv" / "restores"
 
 
-class Marker:
-    """An empty file that keeps a finding for the next attempt, which may no longer be able to make it."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self.is_set = os.path.exists(path)
-
-    def set(self) -> None:
-        """Note the finding; if the file cannot be written, only for this attempt."""
-        if not self.is_set:
-            self.is_set = True
-            with contextlib.suppress(OSError):
-                self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-                self._path.touch()
-
-    def clear(self) -> None:
-        """Forget it."""
-        self.is_set = False
-        with contextlib.suppress(OSError):
-            self._path.unlink()
-
-
 class RestoreProgress:
     """The progress of one restore. `what` identifies its copies and selection, and `tell` takes notes for the user."""
 
@@ -69,10 +47,6 @@ class RestoreProgress:
         #: By the number of a page that is done out of turn: where to continue once all before it are done.
         self._ahead: dict[int, bytes] = {}
         self._has_failed = False
-        #: The cluster had an earlier version of a key (`leftovers`), and the user has yet to be told.
-        self.older_data = Marker(self._path.with_suffix(".older"))
-        #: A distant data center has had its turn, which no longer shows once the buckets serve.
-        self.later_run = Marker(self._path.with_suffix(".later"))
 
     @property
     def is_saved(self) -> bool:

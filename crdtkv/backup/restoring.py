@@ -137,13 +137,17 @@ class Restore:
         progress: RestoreProgress,
         witnesses: Witnesses,
         unchecked: UncheckedPages,
+        note_older_data: Callable[[], None] = lambda: None,
     ) -> None:
-        """Merge what an earlier attempt has left; `read` returns the entries from a storage key on, in order."""
+        """Merge what an earlier attempt has left; `read` returns the entries from a storage key on, in order.
+
+        `note_older_data` is called before a key is merged of which the cluster has an earlier version (`leftovers`).
+        """
 
         async def restore(page: Page) -> None:
             number = progress.page_begun()
             with unchecked.merging(page.entries[0][0], page.entries[-1][0]):
-                await self._restore_page(page, progress.older_data.set, unchecked.covers)
+                await self._restore_page(page, note_older_data, unchecked.covers)
             progress.page_done(number, page.next_start, self._tally.counts["failed"] > 0)
 
         start = progress.begin([client.topology for client in self._clients.values()], self._placements, witnesses)

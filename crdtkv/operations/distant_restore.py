@@ -29,9 +29,9 @@ from crdtkv.admin.findings import Statuses, answering, lowest_version
 from crdtkv.admin.lag import comparisons_left
 from crdtkv.admin.node_status import NodeStatus, parsed
 from crdtkv.backup.later_writes import BucketsSince, Compared, are_unrelated, compare_in, has_ended
+from crdtkv.backup.listed_keys import Marker
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import change_restores, level_for
-from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restored_rights import granted_in
 from crdtkv.backup.restoring import KEYS_AT_ONCE, PAGES_AT_ONCE, RESTORE_S
 from crdtkv.client.client import Client
@@ -95,10 +95,12 @@ class DistantRestore:
         placements: Placements,
         since: BucketsSince,
         merges_all: bool,
-        noted: RestoreProgress,
+        later_run: Marker,
         clients: Clients,
     ) -> Read:
         """Take the second and third step; return what reads the entries that this run restores.
+
+        `later_run` notes that a distant data center has had its turn, which no longer shows once the buckets serve.
 
         Raises:
             InvalidRequest, NoNodeReachable: no key may be restored; the text says why.
@@ -114,9 +116,9 @@ class DistantRestore:
 
         shared = self._shared(placements, clients)
         if any(self._turn_elsewhere(name, placements, self._at_first, clients) for name in shared):
-            noted.later_run.set()
+            later_run.set()
         await self.compare(clients)
-        if lacking := await self._lacking(read, placements, since, merges_all, noted.later_run.is_set, clients):
+        if lacking := await self._lacking(read, placements, since, merges_all, later_run.is_set, clients):
             await self._stop_serving(lacking, placements, backup, clients)
             await self.compare(clients)
         return read

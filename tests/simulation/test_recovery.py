@@ -3,6 +3,7 @@
 A search plays only the scenes that its bug needs. In `make night`, most get no such help.
 """
 
+import re
 import time
 
 import pytest
@@ -10,12 +11,13 @@ import pytest
 from crdtkv.archive.accounting import Round
 from crdtkv.archive.identity import Identity
 from crdtkv.backup import backup_files, key_lives, later_writes, pruning, selection, timelines, undeleting
+from crdtkv.backup.listed_keys import Marker
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.needed_keys import NeededKeys
 from crdtkv.backup.recovery import Recoverable
-from crdtkv.backup.restore_progress import Marker
 from crdtkv.backup.selection import Selection
 from crdtkv.backup.undo_rules import undeleted
+from crdtkv.cli.cluster import backup_restore
 from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.server.backups import Backups
 from crdtkv.sim.world import host
@@ -23,8 +25,10 @@ from tests.randomness import IS_NIGHT
 
 from .planted_in_collection import collected_with_its_cutoff
 from .planting import replaced, together
+from .recovery.in_turn import interrupted
 from .recovery.model import Model, wrong_parts
 from .recovery.runs import run_story
+from .recovery.scenes import Story
 
 pytestmark = pytest.mark.interpreted
 
@@ -177,6 +181,30 @@ def test_commands_produce_the_data_of_the_model(seed):
     verdict = run_story(seed)
     assert verdict.failure is None, str(verdict)
     assert sum(count for name, count in verdict.counts.items() if "checked" in name) > 50
+
+
+@pytest.mark.long
+def test_a_repeated_restore_keeps_its_findings_although_the_latest_time_has_moved(monkeypatch):
+    told = []
+
+    def repeated_restore(story):
+        story.is_archived = True
+        story._keep_archiver()
+        story.night()
+        story.oracle.must("create")
+        for _ in range(2):
+            story._work(10)
+            with monkeypatch.context() as first:
+                if not told:
+                    first.setattr(backup_restore, "_has_earlier_horizon", lambda *_: True)
+                    first.setattr(backup_restore, "serve_again", interrupted)
+                told.append(story.oracle.run("restore", "--at", "latest", "--allow-outdated").output["stderr"])
+
+    monkeypatch.setattr(Story, "repeated_restore", repeated_restore, raising=False)
+    verdict = run_story(1, scenes=["repeated_restore"])
+    assert verdict.failure is None, str(verdict)
+    assert len({re.search(r"the data at \S+", one)[0] for one in told}) == 2
+    assert ["looking for keys from before the backup" in one for one in told] == [False, True]
 
 
 @pytest.mark.long

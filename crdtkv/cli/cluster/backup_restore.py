@@ -16,7 +16,7 @@ from crdtkv.archive.identity import Identity
 from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.leftovers import leftovers_in, stored_in
-from crdtkv.backup.listed_keys import ListedKeys, UncheckedPages
+from crdtkv.backup.listed_keys import ListedKeys, Marker, UncheckedPages
 from crdtkv.backup.outdated import Outdated, horizon_in, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
@@ -129,13 +129,16 @@ def restore(
         read: Read = partial(backup.read, selected, os.fsencode(prefix), with_tombstones=True)
         noted = _progress_of(backup, [sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])], restart)
         _run(cluster, datacenters, partial(_shut_out_at_first, backup, noted))
+        task = ["restore", sorted(selected), prefix]
+        older_data = Marker(state_directory(), cluster, [*task, "older data"])
+        later_run = Marker(state_directory(), cluster, [*task, "later run", _copies_in(backup)])
         if distant:
             read = _run(
                 cluster,
                 datacenters,
-                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge, noted),
+                partial(others.prepare, backup, selected, os.fsencode(prefix), placements, since, merge, later_run),
             )
-        listed, unchecked = _kept_by_earlier_runs(cluster, ["restore", sorted(selected), prefix])
+        listed, unchecked = _kept_by_earlier_runs(cluster, task)
         with contextlib.closing(listed), contextlib.closing(unchecked), progress_bar("restoring") as progress:
             tally = Tally(progress)
 
@@ -154,23 +157,21 @@ def restore(
                 client = clients[datacenters[0]]
                 before, statuses = await live_buckets(client, cluster), await statuses_of(clients)
                 if _has_earlier_horizon(statuses, since):
-                    noted.older_data.set()
-                await work.resume(read, noted, witnesses := witnesses_in(statuses), unchecked)
+                    older_data.set()
+                await work.resume(read, noted, witnesses := witnesses_in(statuses), unchecked, older_data.set)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
                 check_same_disks(disks_in(statuses), witnesses, await statuses_of(clients))
                 await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
-                if noted.older_data.is_set and since.forgotten_ms:
+                if older_data.is_set and since.forgotten_ms:
                     await _list_leftovers(backup, since.forgotten_ms, os.fsencode(prefix), placements, clients)
-                noted.older_data.clear()
                 return work.set_aside
 
             set_aside = _run(cluster, datacenters, restore_keys)
         is_done = not distant or _run(cluster, datacenters, others.hand_over)
         _note_outdated(outdated, _run(cluster, datacenters, find_outdated))  # collection has gone on meanwhile
     _report(json_output, time.monotonic() - began, tally, set_aside, outdated)
-    listed.forget()
-    unchecked.forget()
-    noted.later_run.clear()
+    for kept in (listed, unchecked, older_data, later_run):
+        kept.forget()
     if not is_done:
         raise typer.Exit(EXIT_NO)
 
@@ -209,8 +210,11 @@ def abandon(
 
 
 def _progress_of(backup: "Backup", task: list[object], restart: bool) -> RestoreProgress:
-    copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
-    return RestoreProgress(state_directory(), [copies, *task], complain, not restart)
+    return RestoreProgress(state_directory(), [_copies_in(backup), *task], complain, not restart)
+
+
+def _copies_in(backup: "Backup") -> object:
+    return sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
 
 
 def _kept_by_earlier_runs(cluster: ClusterConfig, task: object) -> tuple[ListedKeys, UncheckedPages]:

@@ -83,7 +83,7 @@ class InTurn:
         oracle, random = self._oracle, self._random
         stop = {"interrupt_at_s": oracle.now_s + random.uniform(0, LONGEST_RUN_S)} if random.random() < 0.3 else {}
         with mock.patch.dict(os.environ, XDG_STATE_HOME=str(Path(f"state-{datacenter}").absolute())):
-            with replaced(DistantRestore, "hand_over", _interrupted) if random.random() < 0.3 else together():
+            with replaced(DistantRestore, "hand_over", interrupted) if random.random() < 0.3 else together():
                 done = oracle.run("restore", *words, reaches=datacenter, **stop)
             if done.code == INTERRUPTED:
                 self._machine.sleep(random.choice((0, 5)))
@@ -91,7 +91,7 @@ class InTurn:
         return done
 
 
-async def _interrupted(*_):
+async def interrupted(*_):
     """End a run at its last step, which a random time hardly ever hits."""
     raise typer.Exit(INTERRUPTED)
 

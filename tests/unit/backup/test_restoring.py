@@ -266,14 +266,6 @@ async def test_a_key_that_the_backup_lacks_is_a_leftover_unless_it_is_known_to_b
             assert {key.key async for key in found} == expected
 
 
-def test_the_next_attempt_knows_of_older_data_until_the_user_was_told(tmp_path):
-    RestoreProgress(tmp_path, "task", print).older_data.set()
-    second = RestoreProgress(tmp_path, "task", print, resumes=False)
-    assert (second.older_data.is_set, second.later_run.is_set) == (True, False)
-    second.older_data.clear()
-    assert not RestoreProgress(tmp_path, "task", print).older_data.is_set
-
-
 def in_life(kind, actor, ends_in_s, number):
     """Return a key that was written an hour ago, before and after it got its expiry."""
     now_ms = int(1000 * time.time())
