@@ -89,7 +89,7 @@ def united(spans: Iterable[Span]) -> list[Span]:
 def obstacle_at(ledger: Ledger, at_ms: int) -> str:
     """Return why a time is in no span."""
     if at_ms > ledger.last_ms:
-        return "the archive has not reached it"
+        return "the archive ends before it"
     for gap in (*ledger.losses, *ledger.delays):
         if gap.from_ms < at_ms < gap.until_ms:
             return gap.cause

@@ -48,6 +48,8 @@ from crdtkv.transfer import cluster_time
 _ADDING = ("counter", "board", "map")
 _WITH_REMOVES = ("set", "rwset", "board", "map")
 _INSPECTED_AT_ONCE = 64
+#: `undelete` and `import` write a count as an increment, which looks like one of an application.
+ADDED_UP = "added to a newer count, which is wrong if that was brought back by undelete or import"
 
 
 class BucketsSince(NamedTuple):
@@ -133,7 +135,7 @@ def doubt_about(present: Entry, saved: Entry, may_be_other_life: bool) -> str:
         return ""
     if _may_undo_removes(present, saved, may_be_other_life):
         return "merged with other writes, so removed parts may be back"
-    return "merged with other writes to the same parts" if _alters_newer_parts(present, saved) else ""
+    return _doubt_about_newer_parts(present, saved)
 
 
 def _may_have_forked(present: Entry, saved: Entry) -> bool:
@@ -146,16 +148,18 @@ def _may_have_forked(present: Entry, saved: Entry) -> bool:
     return not (present.is_tombstone and has_ended(saved))
 
 
-def _alters_newer_parts(present: Entry, saved: Entry) -> bool:
-    """Return whether a merge changes a member or field that was assigned, and not only incremented."""
-    if present.type_tag not in _WITH_REMOVES or saved.context.descends(present.context):
-        return False
+def _doubt_about_newer_parts(present: Entry, saved: Entry) -> str:
+    """Judge the members, fields and counts that a merge changes."""
+    if present.type_tag not in (*_WITH_REMOVES, "counter") or saved.context.descends(present.context):
+        return ""
     state, now_s = present.state, cluster_time.now_s()
     before, after = content_at(present, now_s), content_at(present.merge(saved), now_s)
     altered = [place for place in before.parts if not before.agrees(after, place)]
-    if isinstance(state, Board):
-        return any(state.scores[place.member].sets for place in altered)
-    return any(place.path[-2:-1] != ("counter",) for place in altered)
+    if isinstance(state, Board):  # a copy of a score is set, so increments are not one
+        altered = [place for place in altered if state.scores[place.member].sets]
+    if any((present.type_tag, *place.path[::2])[-1] != "counter" for place in altered):
+        return "merged with other writes to the same parts"
+    return ADDED_UP if altered else ""
 
 
 def _may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> bool:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.backup.later_writes import (
+    ADDED_UP,
     BucketsSince,
     Compared,
     are_unrelated,
@@ -303,6 +304,8 @@ class Restore:
         is_anew = all(are_unrelated(one.context.seen, entry.context) for one in written)
         grant = next(filter(None, (granted_in(one.state) for one in written)), None)
         if self._since.has_intents and 0 < value <= MAX_WHOLE and is_anew and (grant is None or grant[0] == value):
+            if written and not grant:
+                self._doubts(key, ADDED_UP)
             clients = self._holders(identity)
             granted = granting(*(grant or (value, _heir_in(clients[0], identity)))).to_bytes()
             await asyncio.gather(*(client.restore(identity, granted, timeout=RESTORE_S) for client in clients))

@@ -64,7 +64,7 @@ async def test_deleted_keys_come_back_with_their_types_and_expiries_and_others_s
         for key, expiry in expiries.items():
             assert (await brief.of_type(*key).entry()).expires_at_s == pytest.approx(expiry, abs=60), key
 
-        assert "no bucket 'gone': create it first" in (await run("undelete", place, "-b", "gone")).complaint
+        assert "use `backup restore`" in (await run("undelete", place, "-b", "gone")).complaint
         assert "--keep requires a destination" in (await run("create", "--keep", "1")).complaint
         for name in ("later", "last"):
             assert (await run("create", name, "--to", place)).code == 0

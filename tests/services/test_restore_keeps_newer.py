@@ -1,6 +1,8 @@
 """A restore into a cluster that has changed since the backup, or of which a part is down or lost."""
 
 import asyncio
+import itertools
+import re
 import shutil
 from functools import partial
 from pathlib import Path
@@ -79,6 +81,28 @@ async def test_later_writes_win_in_a_recreated_bucket_and_in_a_new_cluster(tmp_p
             await check(us)
             assert (await run("--merge", "--prefix", "k1")).code == 0
             assert (await us.entry("k1")).siblings == ["new", "old"]
+
+
+async def test_a_restore_lists_the_counts_that_undelete_or_import_have_copied(tmp_path: Path) -> None:
+    place, file, config = tmp_path / "backups", tmp_path / "export.jsonl", two_datacenters(1)
+    async with LocalCluster(config, tmp_path / "old") as old, crdtkv.connect(old.config) as kv:
+        for key in ("undeleted", "imported", "untouched"):
+            await kv.counter(key).increment(100)
+            await kv.bcounter(key).increment(100)
+            await kv.map(key).update(increment={"visits": 100})
+            await kv.set(key).add("user")
+            await kv.board(key).increment("ada", 100)
+        assert (await program.run("backup", "create", place, cwd=old.directory)).code == 0
+    async with LocalCluster(config.model_copy(update={"cluster": "other"}), tmp_path / "new") as new:
+        run = partial(program.run, cwd=new.directory)
+        assert (await run("backup", "export", place, "--prefix", "imported", "--to", file)).code == 0
+        assert (await run("import", file)).code == 0
+        assert (await run("backup", "undelete", place, "-b", "default", "--prefix", "undeleted", "--yes")).code == 0
+        assert "merged into 'other'" in (await run("backup", "restore", place, "--dry-run")).err
+        done = await run("backup", "restore", place)
+    kinds, keys = ("counter", "bcounter", "map", "board"), ("undeleted", "imported")
+    listed = re.findall(r"uncertain: default/(\w+)/(\w+):", done.err)
+    assert (done.code, sorted(listed)) == (0, sorted(itertools.product(kinds, keys)))
 
 
 @pytest.mark.night

@@ -131,6 +131,10 @@ def write_loses_to_an_undo_unlisted():
     return replaced(undeleting, "has_rival", lambda *_: False)
 
 
+def copied_count_is_doubled_unlisted():
+    return replaced(later_writes, "ADDED_UP", "")
+
+
 #: By bug: its scenes, and how the name of a check that finds it may begin.
 BUGS = {
     lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
@@ -152,6 +156,7 @@ BUGS = {
     undo_writes_nothing: (["bad_deploy"] * 2, "undelete --until"),
     changed_key_is_taken_for_an_unfinished_one: (["revocation"] * 2, "undelete"),
     write_loses_to_an_undo_unlisted: (["raced_undo"] * 2, "undelete"),
+    copied_count_is_doubled_unlisted: (["undelete_before_restore"], "undelete, then restore"),
     distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
     interrupted_later_run_begins_as_the_first: (["separate_networks"], "progress"),
 }
@@ -166,6 +171,7 @@ FIRST_SEEDS = {
 }
 #: These take several coincidences, so their scenes are named at night too.
 RAREST = {
+    copied_count_is_doubled_unlisted,
     write_loses_to_an_undo_unlisted,
     changed_key_is_taken_for_an_unfinished_one,
     interrupted_later_run_begins_as_the_first,

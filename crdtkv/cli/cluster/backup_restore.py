@@ -93,8 +93,8 @@ def restore(
     Buckets that it creates, and those of a new cluster, refuse applications until their keys are back.
 
     Puts and deletes since the backup stay, and count as superseded; to get the old values back, use `backup undelete`.
-    Other changes are merged: sets unite and counters add up. Keys whose tombstones were collected come back, and are
-    listed as uncertain.
+    Other changes are merged: sets unite and counters add up. Such counters are listed as uncertain, as are keys that
+    come back because their tombstones were collected.
 
     If only NATS connects the data centers, run the command in each of them in turn: it exits with 1 while another one
     waits for that. With --allow-incomplete, the others count as down.
@@ -332,6 +332,8 @@ async def _outdated(
 
 
 def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]) -> None:
+    if names := sorted({node.cluster for node in backup.nodes} - {cluster.cluster}):
+        complain(f"the backup is of cluster {names[0]!r}, but its keys are merged into {cluster.cluster!r}")
     for one in outdated:
         complain(str(one))
     # What was collected before cluster version 5 has left no horizon.

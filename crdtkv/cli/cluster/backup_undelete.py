@@ -142,7 +142,9 @@ def undelete(
 async def _described(cluster: ClusterConfig, bucket: str, client: Client) -> tuple[str, BucketDescription]:
     found = (await live_buckets(client, cluster)).get(bucket)
     if found is None:
-        raise UnknownBucket(f"the cluster has no bucket {bucket!r}: create it first")
+        raise UnknownBucket(f"the cluster has no bucket {bucket!r}: if it was dropped or lost, use `backup restore`")
+    if client.topology.restores.refuses(bucket):
+        raise InvalidRequest(f"bucket {bucket!r} waits for a restore: first run `backup restore` or `backup abandon`")
     served_by = found.served_by or found.datacenters or [*cluster.datacenters]  # an old release does not say
     return client.datacenter, replace(found, served_by=served_by)
 

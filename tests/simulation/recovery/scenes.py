@@ -11,6 +11,7 @@ from pathlib import Path
 from random import Random
 
 from crdtkv import CrdtkvError
+from crdtkv.backup.later_writes import ADDED_UP
 from crdtkv.backup.undo_commit import GuardedCommit
 from crdtkv.ids import parse_identity
 from crdtkv.sim.actors.chaos import Chaos
@@ -62,6 +63,7 @@ class Story:
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
         kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots, self.lost_object]
         kinds = [self.backup, *random.sample(kinds, 4)]
+        kinds += [self.undelete_before_restore] * (self.seed % 10 == 9)
         if self.shape.datacenters > 1:
             kinds += ([self.separate_networks], [self.partition], [])[self.seed % 3]  # as often as each of the others
         with oracle.watching_backups():
@@ -338,6 +340,24 @@ class Story:
             self._work(self.random.choice((0, 10, 10)))
             self.oracle.must("create", *self.random.choice(((), ("--dc", "eu"), ("--dc", "eu"))))
         self._lose_cluster(deaths_s)
+
+    def undelete_before_restore(self):
+        """Lose the cluster, and reach for `undelete` first. The restore then meets copies of its own keys."""
+        oracle = self.oracle
+        self._hold()
+        oracle.settle()
+        oracle.must("create")
+        lost_s, backup = self.now_s, oracle.backups[-1]
+        self.site.destroy()
+        oracle.site = self._started(REAL)
+        for bucket in self.random.sample(("carts", "invoices", "default"), 2):
+            oracle.run("undelete", "--name", backup.name, "--bucket", bucket, "--yes")
+        self._resume()
+        self.machine.sleep(self.random.uniform(0, 2))
+        done = oracle.must("restore", "--name", backup.name)
+        done.output["stderr"] = done.output["stderr"].replace(ADDED_UP, "doubled")  # other scenes check the sum
+        oracle.recovered("undelete, then restore", done, lost_s, lambda _: backup.window)
+        oracle.must("create")
 
     def _lose_cluster(self, deaths_s):
         self.site.destroy()

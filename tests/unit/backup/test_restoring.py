@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 import crdtkv
-from crdtkv.backup.later_writes import BucketsSince
+from crdtkv.backup.later_writes import ADDED_UP, BucketsSince
 from crdtkv.backup.leftovers import leftovers_in
 from crdtkv.backup.listed_keys import UncheckedPages
 from crdtkv.backup.restore_progress import RestoreProgress
@@ -113,7 +113,7 @@ async def test_a_key_that_has_expired_in_the_new_cluster_does_not_get_its_backup
                 await getattr(kv.of_type(kind, key), operation)(2)
             work = Restore({"eu": kv}, {"default": Placement()}, Tally(), 1024, doubts=lambda *one: doubted.append(one))
             await work.run([(one, Entry.from_bytes(copy.encoded)) for one, copy in held])
-    assert sorted(key.key for key, _ in doubted) == [b"ended", b"reused"]
+    assert sorted(key.key for key, reason in doubted if reason != ADDED_UP) == [b"ended", b"reused"]
 
 
 async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
