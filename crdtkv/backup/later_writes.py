@@ -48,8 +48,7 @@ from crdtkv.transfer import cluster_time
 _ADDING = ("counter", "board", "map")
 _WITH_REMOVES = ("set", "rwset", "board", "map")
 _INSPECTED_AT_ONCE = 64
-#: `undelete` and `import` write a count as an increment, which looks like one of an application.
-ADDED_UP = "added to a newer count, which is wrong if that was brought back by undelete or import"
+MAY_BE_COPY = "has newer writes, so it may be wrong if undelete or import had brought back this key"
 
 
 class BucketsSince(NamedTuple):
@@ -84,11 +83,13 @@ class Compared(NamedTuple):
     mixed: dict[bytes, str]
     #: The contexts of the entries that differ from the backup.
     seen: dict[bytes, CausalContext]
+    #: Those of which each `may_be_copy`.
+    copied: set[bytes]
 
     @classmethod
     def nothing(cls) -> "Compared":
         """Return no keys."""
-        return cls(set(), set(), set(), set(), {}, {})
+        return cls(set(), set(), set(), set(), {}, {}, set())
 
 
 def has_ended(saved: Entry) -> bool:
@@ -135,7 +136,16 @@ def doubt_about(present: Entry, saved: Entry, may_be_other_life: bool) -> str:
         return ""
     if _may_undo_removes(present, saved, may_be_other_life):
         return "merged with other writes, so removed parts may be back"
-    return _doubt_about_newer_parts(present, saved)
+    return "merged with other writes to the same parts" if _alters_newer_parts(present, saved) else ""
+
+
+def may_be_copy(present: Entry, saved: Entry) -> bool:
+    """Return whether a key shows something, and it and its backup each have writes that the other has not seen.
+
+    Those of `undelete` and `import` look like any others. A merge doubles their counts, and keeps their old members.
+    """
+    seen = present.context
+    return not (present.is_tombstone or seen.descends(saved.context) or saved.context.descends(seen))
 
 
 def _may_have_forked(present: Entry, saved: Entry) -> bool:
@@ -148,18 +158,16 @@ def _may_have_forked(present: Entry, saved: Entry) -> bool:
     return not (present.is_tombstone and has_ended(saved))
 
 
-def _doubt_about_newer_parts(present: Entry, saved: Entry) -> str:
-    """Judge the members, fields and counts that a merge changes."""
-    if present.type_tag not in (*_WITH_REMOVES, "counter") or saved.context.descends(present.context):
-        return ""
+def _alters_newer_parts(present: Entry, saved: Entry) -> bool:
+    """Return whether a merge changes a member or field that was assigned, and not only incremented."""
+    if present.type_tag not in _WITH_REMOVES or saved.context.descends(present.context):
+        return False
     state, now_s = present.state, cluster_time.now_s()
     before, after = content_at(present, now_s), content_at(present.merge(saved), now_s)
     altered = [place for place in before.parts if not before.agrees(after, place)]
-    if isinstance(state, Board):  # a copy of a score is set, so increments are not one
-        altered = [place for place in altered if state.scores[place.member].sets]
-    if any((present.type_tag, *place.path[::2])[-1] != "counter" for place in altered):
-        return "merged with other writes to the same parts"
-    return ADDED_UP if altered else ""
+    if isinstance(state, Board):
+        return any(state.scores[place.member].sets for place in altered)
+    return any(place.path[-2:-1] != ("counter",) for place in altered)
 
 
 def _may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> bool:
@@ -251,6 +259,8 @@ async def compare_in(
         found.seen[identity] = found.seen.get(identity, EMPTY).merge(present.context)
         if doubt := doubt_about(present, entry, bucket in since.restored or bucket in since.forgotten_ms):
             found.mixed[identity] = doubt
+        if may_be_copy(present, entry):
+            found.copied.add(identity)
         if is_behind(present, entry):
             found.behind.add(identity)
         elif has_ended(entry):

@@ -13,6 +13,7 @@ No task includes the restored time, because `latest` may move between two runs.
 """
 
 import contextlib
+import fcntl
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -50,15 +51,13 @@ class _Journal:
                 self._file.close()
         self._file = None
 
-    def _lines(self) -> Iterator[str]:
-        with contextlib.suppress(OSError), self._path.open(encoding="utf-8", errors="replace") as lines:
-            yield from (line.removesuffix("\n") for line in lines)
-
     def _store(self, line: str) -> bool:
         try:
             if self._file is None:
                 self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 self._file = self._path.open("a", buffering=1, encoding="utf-8", errors="backslashreplace")
+                with contextlib.suppress(OSError):  # not every file system has locks
+                    fcntl.flock(self._file, fcntl.LOCK_SH)
             self._file.write(f"{line}\n")
         except OSError:
             return False
@@ -66,20 +65,32 @@ class _Journal:
 
 
 class ListedKeys(_Journal):
-    """The lines that a task has listed. `tell` prints a line."""
+    """The lines that a `command` has listed for a `selection`. `tell` prints a line."""
 
-    suffix = ".listed"
-
-    def __init__(self, directory: Path, cluster: ClusterConfig, task: object, tell: Callable[[str], None]) -> None:
-        super().__init__(directory, cluster, task)
+    def __init__(
+        self, directory: Path, cluster: ClusterConfig, command: object, selection: object, tell: Callable[[str], None]
+    ) -> None:
+        self.suffix = f".{fingerprint(selection)}.listed"
+        super().__init__(directory, cluster, command)
         self._tell = tell
+        self._repeated: list[Path] = []
 
     def repeat(self) -> None:
-        """Print the lines of the runs that did not succeed."""
-        for number, line in enumerate(self._lines()):
+        """Print the lines of the runs that did not succeed, whatever they had selected."""
+        with contextlib.suppress(OSError):
+            paths = self._path.parent.glob(f"{self._path.name.removesuffix(self.suffix)}.*.listed")
+            self._repeated = sorted(path for path in paths if not _is_in_use(path))
+        for number, line in enumerate(line for path in self._repeated for line in _lines_of(path)):
             if not number:
                 self._tell("keys from an earlier run, which did not finish:")
             self._tell(line)
+
+    def forget(self) -> None:
+        """Note that a run has succeeded, and has printed all these lines."""
+        super().forget()
+        for path in self._repeated:
+            with contextlib.suppress(OSError):
+                path.unlink()
 
     def add(self, line: str) -> None:
         """Print a line, and keep it."""
@@ -125,7 +136,7 @@ class UnfinishedKeys(_Journal):
         super().__init__(directory, cluster, task)
         self._keys: dict[str, Unfinished] = {}
         self._line_count = 0
-        for line in self._lines():
+        for line in _lines_of(self._path):
             self._line_count += 1
             match line.split():
                 case [name]:
@@ -163,7 +174,7 @@ class UncheckedPages(_Journal):
     def __init__(self, directory: Path, cluster: ClusterConfig, task: object) -> None:
         super().__init__(directory, cluster, task)
         begun: dict[str, bool] = {}
-        for line in self._lines():
+        for line in _lines_of(self._path):
             begun[line[1:]] = line.startswith("+")
         self._earlier = [span.partition("-")[::2] for span, is_open in begun.items() if is_open]
 
@@ -178,6 +189,21 @@ class UncheckedPages(_Journal):
         self._store(f"+{span}")
         yield
         self._store(f" {span}")
+
+
+def _lines_of(path: Path) -> Iterator[str]:
+    with contextlib.suppress(OSError), path.open(encoding="utf-8", errors="replace") as lines:
+        yield from (line.removesuffix("\n") for line in lines)
+
+
+def _is_in_use(path: Path) -> bool:
+    """Return whether a running command writes to a file."""
+    with contextlib.suppress(OSError), path.open("r+b") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
 
 
 def _name_of(key: Key) -> str:

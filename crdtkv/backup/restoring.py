@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.backup.later_writes import (
-    ADDED_UP,
+    MAY_BE_COPY,
     BucketsSince,
     Compared,
     are_unrelated,
@@ -30,7 +30,6 @@ from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restored_rights import granted_in, granting
 from crdtkv.backup.witnesses import Witnesses, unwitnessed, witnesses_in
-from crdtkv.causality.context import CausalContext
 from crdtkv.client.client import Client
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.client.for_each import for_each
@@ -88,8 +87,14 @@ def check_same_disks(before: Mapping[str, str], witnesses: Witnesses, statuses: 
         raise InvalidRequest(f"all nodes of {names} rebooted during the restore, perhaps from snapshots: run it again")
 
 
-def _is_ahead(present: CausalContext, saved: CausalContext) -> bool:
-    return present != saved and present.descends(saved)
+def _doubt_in(found: Compared, identity: bytes, saved: Entry, is_unchecked: Callable[[bytes], bool]) -> str:
+    """Return the main reason why a key may be wrong after its restore; "" if there is none."""
+    is_merged, seen = identity not in found.kept, found.seen.get(identity, saved.context)
+    if is_merged and identity in found.mixed:
+        return found.mixed[identity]
+    if seen != saved.context and is_unchecked(identity) and seen.descends(saved.context):
+        return "written during or after an interrupted restore of it"
+    return MAY_BE_COPY if is_merged and identity in found.copied else ""
 
 
 class Restore:
@@ -186,16 +191,15 @@ class Restore:
         begins_at = max(self._next_at, now_s)
         self._next_at = begins_at + size / self._bytes_per_s
         await asyncio.sleep(begins_at - now_s)
-        kept, doubted, behind, stored, mixed, seen = compared = await self._compared(page.entries)
+        compared = await self._compared(page.entries)
+        kept, doubted, behind, stored = compared.kept, compared.doubted, compared.behind, compared.stored
         if behind:
             note_older_data()
         alone: list[tuple[bytes, Entry]] = []
         together: list[tuple[bytes, Entry]] = []
         for identity, entry in page.entries:
-            if identity in mixed and identity not in kept:
-                self._doubts(parse_identity(identity), mixed[identity])
-            elif identity in seen and is_unchecked(identity) and _is_ahead(seen[identity], entry.context):
-                self._doubts(parse_identity(identity), "written during or after an interrupted restore of it")
+            if doubt := _doubt_in(compared, identity, entry, is_unchecked):
+                self._doubts(parse_identity(identity), doubt)
             if identity in ended and identity not in behind:
                 self._skip(entry, "expired")
                 continue
@@ -222,9 +226,8 @@ class Restore:
     async def _list_races(self, merged: list[tuple[bytes, Entry]], before: Compared) -> None:
         """List the keys that applications may have written between their comparison and their merge."""
         raced: set[bytes] = set()
-        for bucket, clients, saved in self._by_bucket(merged):
-            serving = [client for client in clients if not client.topology.restores.refuses(bucket)]
-            raced.update(*await asyncio.gather(*(written_since(one, saved, before, RESTORE_S) for one in serving)))
+        for clients, saved in self._by_bucket(merged):
+            raced.update(*await asyncio.gather(*(written_since(one, saved, before, RESTORE_S) for one in clients)))
         for identity in sorted(raced - before.mixed.keys()):
             self._doubts(parse_identity(identity), "written during its restore, so replaced values may be back")
 
@@ -234,31 +237,26 @@ class Restore:
 
     async def _compared(self, entries: list[tuple[bytes, Entry]]) -> Compared:
         """Return the keys of one partition that `compare_in` finds in any data center."""
-        checked = [
-            (identity, entry)
-            for identity, entry in entries
-            if entry.type_tag != BoundedCounter.type_tag
-            and (not self._merges_all or has_shared_actor(entry) or has_ended(entry))
-        ]
+        checked = [found for found in entries if found[1].type_tag != BoundedCounter.type_tag]
         found = Compared.nothing()
         found.kept.update(identity for identity, _ in entries if identity in self._spared)
-        for _, clients, saved in self._by_bucket(checked):
+        for clients, saved in self._by_bucket(checked):
             await asyncio.gather(
                 *(compare_in(one, saved, self._since, self._merges_all, RESTORE_S, found) for one in clients)
             )
         return found
 
-    def _by_bucket(self, entries: list[tuple[bytes, Entry]]) -> Iterator[tuple[str, list[Client], dict[bytes, Entry]]]:
-        """Yield each bucket with its holders and its entries."""
+    def _by_bucket(self, entries: list[tuple[bytes, Entry]]) -> Iterator[tuple[list[Client], dict[bytes, Entry]]]:
+        """Yield the holders and the entries of each bucket."""
         by_bucket: dict[bytes, dict[bytes, Entry]] = {}
         for identity, entry in entries:
             by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
-        for bucket, saved in by_bucket.items():
+        for saved in by_bucket.values():
             try:
                 clients = self._holders(next(iter(saved)))
             except UnknownBucket:  # each key reports it
                 continue
-            yield bucket.decode(), clients, saved
+            yield clients, saved
 
     async def _outcomes(self, entries: list[tuple[bytes, Entry]]) -> list[str]:
         """Merge entries of one shard everywhere; return the outcome of each, "" if it must be sent alone."""
@@ -305,7 +303,7 @@ class Restore:
         grant = next(filter(None, (granted_in(one.state) for one in written)), None)
         if self._since.has_intents and 0 < value <= MAX_WHOLE and is_anew and (grant is None or grant[0] == value):
             if written and not grant:
-                self._doubts(key, ADDED_UP)
+                self._doubts(key, MAY_BE_COPY)
             clients = self._holders(identity)
             granted = granting(*(grant or (value, _heir_in(clients[0], identity)))).to_bytes()
             await asyncio.gather(*(client.restore(identity, granted, timeout=RESTORE_S) for client in clients))
@@ -329,8 +327,11 @@ class Restore:
         if all((one.value or 0) == value for one in written):
             return UNCHANGED
         # After disk snapshots or an earlier restore, it may lack decrements as well as increments.
-        if (value or grant or not is_anew) and not all(one.context.seen.descends(entry.context) for one in written):
-            self._put_aside(identity)
+        if not all(one.context.seen.descends(entry.context) for one in written):
+            if value or grant or not is_anew:
+                self._put_aside(identity)
+            else:
+                self._doubts(key, MAY_BE_COPY)
         return SUPERSEDED
 
     def _holders(self, identity: bytes) -> list[Client]:

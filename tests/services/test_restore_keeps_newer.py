@@ -83,25 +83,34 @@ async def test_later_writes_win_in_a_recreated_bucket_and_in_a_new_cluster(tmp_p
             assert (await us.entry("k1")).siblings == ["new", "old"]
 
 
-async def test_a_restore_lists_the_counts_that_undelete_or_import_have_copied(tmp_path: Path) -> None:
+@pytest.mark.parametrize("options", [(), ("--merge",)])
+async def test_a_restore_lists_the_keys_that_undelete_or_import_have_copied(tmp_path: Path, options) -> None:
     place, file, config = tmp_path / "backups", tmp_path / "export.jsonl", two_datacenters(1)
     async with LocalCluster(config, tmp_path / "old") as old, crdtkv.connect(old.config) as kv:
-        for key in ("undeleted", "imported", "untouched"):
+        run = partial(program.run, cwd=old.directory)
+        for key in ("undeleted", "imported", "imported:ended", "untouched"):
+            await kv.put(key, 1)
             await kv.counter(key).increment(100)
             await kv.bcounter(key).increment(100)
             await kv.map(key).update(increment={"visits": 100})
-            await kv.set(key).add("user")
-            await kv.board(key).increment("ada", 100)
-        assert (await program.run("backup", "create", place, cwd=old.directory)).code == 0
-    async with LocalCluster(config.model_copy(update={"cluster": "other"}), tmp_path / "new") as new:
+            await kv.set(key).add("user", "admin")
+        assert (await run("export", file, "--prefix", "imported")).code == 0
+        await kv.set("imported").remove("admin")
+        await kv.bcounter("imported:ended").decrement(100)
+        for kind in ("register", "counter", "map", "set"):
+            await kv.of_type(kind, "imported:ended").delete()
+        assert (await run("backup", "create", place)).code == 0
+    config = config.model_copy(update={"cluster": "other", "await_restore": True})
+    async with LocalCluster(config, tmp_path / "new") as new:
         run = partial(program.run, cwd=new.directory)
-        assert (await run("backup", "export", place, "--prefix", "imported", "--to", file)).code == 0
-        assert (await run("import", file)).code == 0
-        assert (await run("backup", "undelete", place, "-b", "default", "--prefix", "undeleted", "--yes")).code == 0
+        undelete = partial(run, "backup", "undelete", place, "-b", "default", "--prefix", "undeleted", "--yes")
+        assert "waits for a restore" in (await undelete()).complaint
+        assert [(await run("backup", "abandon")).code, (await run("import", file)).code] == [0, 0]
+        assert (await undelete()).code == 0
         assert "merged into 'other'" in (await run("backup", "restore", place, "--dry-run")).err
-        done = await run("backup", "restore", place)
-    kinds, keys = ("counter", "bcounter", "map", "board"), ("undeleted", "imported")
-    listed = re.findall(r"uncertain: default/(\w+)/(\w+):", done.err)
+        done = await run("backup", "restore", place, *options)
+    kinds, keys = ("register", "counter", "bcounter", "map", "set"), ("undeleted", "imported", "imported:ended")
+    listed = re.findall(r"(?:uncertain|set aside): default/(\w+)/(?!untouched)(\S*\w)", done.err)
     assert (done.code, sorted(listed)) == (0, sorted(itertools.product(kinds, keys)))
 
 

@@ -132,7 +132,7 @@ def write_loses_to_an_undo_unlisted():
 
 
 def copied_count_is_doubled_unlisted():
-    return replaced(later_writes, "ADDED_UP", "")
+    return replaced(later_writes, "may_be_copy", lambda *_: False)
 
 
 #: By bug: its scenes, and how the name of a check that finds it may begin.

@@ -93,8 +93,8 @@ def restore(
     Buckets that it creates, and those of a new cluster, refuse applications until their keys are back.
 
     Puts and deletes since the backup stay, and count as superseded; to get the old values back, use `backup undelete`.
-    Other changes are merged: sets unite and counters add up. Such counters are listed as uncertain, as are keys that
-    come back because their tombstones were collected.
+    Other changes are merged: sets unite and counters add up. Those keys are listed as uncertain, as are the ones
+    that come back because their tombstones were collected.
 
     If only NATS connects the data centers, run the command in each of them in turn: it exits with 1 while another one
     waits for that. With --allow-incomplete, the others count as down.
@@ -218,8 +218,8 @@ def _copies_in(backup: "Backup") -> object:
 
 
 def _kept_by_earlier_runs(cluster: ClusterConfig, task: object) -> tuple[ListedKeys, UncheckedPages]:
-    """Open the files of a task, and repeat the keys that it has listed."""
-    listed = ListedKeys(state_directory(), cluster, task, complain)
+    """Open the files of a task, and repeat the keys that unfinished restores have listed."""
+    listed = ListedKeys(state_directory(), cluster, "restore", task, complain)
     listed.repeat()
     return listed, UncheckedPages(state_directory(), cluster, task)
 

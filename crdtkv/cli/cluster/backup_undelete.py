@@ -15,6 +15,7 @@ from typing import Annotated, TypeVar
 
 import typer
 
+from crdtkv.admin.node_status import parsed
 from crdtkv.archive.identity import Identity
 from crdtkv.backup.listed_keys import ListedKeys, UnfinishedKeys
 from crdtkv.backup.restore_progress import state_directory
@@ -91,7 +92,7 @@ def undelete(
         complain("this prefix selects only a part of a big collection: end it with #big: to select all")
     cluster, rolls_back, start = cluster_of(config), overwrite and at is not None, os.fsencode(prefix)
     logging.getLogger("crdtkv.client").addFilter(_concerns_operators)
-    listed = ListedKeys(state_directory(), cluster, ["undelete", bucket, prefix], complain)
+    listed = ListedKeys(state_directory(), cluster, ["undelete", bucket], prefix, complain)
     listed.repeat()
     unfinished = UnfinishedKeys(state_directory(), cluster, ["undelete", bucket, prefix])
 
@@ -143,7 +144,7 @@ async def _described(cluster: ClusterConfig, bucket: str, client: Client) -> tup
     found = (await live_buckets(client, cluster)).get(bucket)
     if found is None:
         raise UnknownBucket(f"the cluster has no bucket {bucket!r}: if it was dropped or lost, use `backup restore`")
-    if client.topology.restores.refuses(bucket):
+    if any(node and bucket in node.restoring_buckets for node in parsed(await client.status()).values()):
         raise InvalidRequest(f"bucket {bucket!r} waits for a restore: first run `backup restore` or `backup abandon`")
     served_by = found.served_by or found.datacenters or [*cluster.datacenters]  # an old release does not say
     return client.datacenter, replace(found, served_by=served_by)

@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 
 from crdtkv import CrdtkvError
-from crdtkv.backup.later_writes import ADDED_UP
+from crdtkv.backup.later_writes import MAY_BE_COPY
 from crdtkv.backup.undo_commit import GuardedCommit
 from crdtkv.ids import parse_identity
 from crdtkv.sim.actors.chaos import Chaos
@@ -275,7 +275,8 @@ class Story:
         """Restore into a cluster that has lost nothing: only a key that the command lists may change."""
         began_s, done = self.now_s, self.oracle.run("restore", "--name", "latest", "--restart")
         self.oracle.settle()
-        for key in [key for key in self.oracle.model.histories if f"uncertain: {key!r}:" in done.output["stderr"]]:
+        lines = [line for line in done.output["stderr"].splitlines() if MAY_BE_COPY not in line]
+        for key in [key for key in self.oracle.model.histories if any(f"uncertain: {key!r}:" in one for one in lines)]:
             self.oracle.model.amend(key, began_s, self.now_s, anything)
         self.oracle.check("restore into an intact cluster")
 
@@ -355,7 +356,7 @@ class Story:
         self._resume()
         self.machine.sleep(self.random.uniform(0, 2))
         done = oracle.must("restore", "--name", backup.name)
-        done.output["stderr"] = done.output["stderr"].replace(ADDED_UP, "doubled")  # other scenes check the sum
+        done.output["stderr"] = done.output["stderr"].replace(MAY_BE_COPY, "copied")  # only here it excuses a key
         oracle.recovered("undelete, then restore", done, lost_s, lambda _: backup.window)
         oracle.must("create")
 

@@ -1,6 +1,8 @@
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from crdtkv.backup import listed_keys
 from crdtkv.backup.listed_keys import ListedKeys, Unfinished, UnfinishedKeys
 from crdtkv.config.loader import load
@@ -9,26 +11,30 @@ from crdtkv.ids import Key
 CLUSTER = load(Path(__file__).parents[3] / "datacenters.yaml")
 
 
-def repeated(directory, task):
+def repeated(directory, command, selection):
     told = []
-    ListedKeys(directory, CLUSTER, task, told.append).repeat()
-    return told[1:]
+    (listed := ListedKeys(directory, CLUSTER, command, selection, told.append)).repeat()
+    return listed, told[1:]
 
 
-def test_the_lines_of_a_killed_run_are_repeated_until_one_succeeds(tmp_path):
+@pytest.mark.parametrize("selection", ["all", "carts"])
+def test_the_lines_of_a_killed_run_are_repeated_until_one_succeeds(tmp_path, selection):
     told = []
-    with closing(ListedKeys(tmp_path, CLUSTER, "task", told.append)) as listed:
+    with closing(ListedKeys(tmp_path, CLUSTER, "restore", "all", told.append)) as listed:
         listed.add("a")
         listed.keep("b")
-        assert (told, repeated(tmp_path, "task"), repeated(tmp_path, "other")) == (["a"], ["a", "b"], [])
+        beside, lines = repeated(tmp_path, "restore", "orders")
+        beside.forget()
+    assert (told, lines, repeated(tmp_path, "undelete", "all")[1]) == (["a"], [], [])
+    listed, lines = repeated(tmp_path, "restore", selection)
     listed.forget()
-    assert not [*tmp_path.iterdir()]
+    assert (lines, [*tmp_path.iterdir()]) == (["a", "b"], [])
 
 
 def test_a_line_that_cannot_be_kept_is_printed(tmp_path):
     (tmp_path / "file").touch()
     told = []
-    ListedKeys(tmp_path / "file", CLUSTER, "task", told.append).keep("a")
+    ListedKeys(tmp_path / "file", CLUSTER, "restore", "all", told.append).keep("a")
     assert told == ["a"]
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 import crdtkv
-from crdtkv.backup.later_writes import ADDED_UP, BucketsSince
+from crdtkv.backup.later_writes import MAY_BE_COPY, BucketsSince
 from crdtkv.backup.leftovers import leftovers_in
 from crdtkv.backup.listed_keys import UncheckedPages
 from crdtkv.backup.restore_progress import RestoreProgress
@@ -19,6 +19,7 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.testing import Cluster
 from crdtkv.transfer.tally import Tally
 from tests.unit.backup.test_key_lives import EU, RENEWED, US, after, every_kind, life
+from tests.unit.backup.test_later_writes import written
 
 
 async def backup_of(*keys):
@@ -90,8 +91,8 @@ async def test_a_field_that_one_update_has_deleted_beside_a_put_does_not_come_ba
         await kv.map("closed").update(put={"closed": True}, delete=["card"])
         await kv.map("extended").update(put={"name": "Ada", "age": 36})
         clients, placements = {kv.datacenter: kv}, {"default": Placement()}
-        await Restore(clients, placements, Tally(), 1024, doubts=lambda key, _: doubted.append(key.key)).run(saved)
-    assert doubted == [b"closed"]
+        await Restore(clients, placements, Tally(), 1024, doubts=lambda *one: doubted.append(one)).run(saved)
+    assert {key.key: reason == MAY_BE_COPY for key, reason in doubted} == {b"closed": False, b"extended": True}
 
 
 @pytest.mark.parametrize(("kind", "operation"), [("counter", "increment"), ("gset", "add"), ("maxreg", "set")])
@@ -113,7 +114,18 @@ async def test_a_key_that_has_expired_in_the_new_cluster_does_not_get_its_backup
                 await getattr(kv.of_type(kind, key), operation)(2)
             work = Restore({"eu": kv}, {"default": Placement()}, Tally(), 1024, doubts=lambda *one: doubted.append(one))
             await work.run([(one, Entry.from_bytes(copy.encoded)) for one, copy in held])
-    assert sorted(key.key for key, reason in doubted if reason != ADDED_UP) == [b"ended", b"reused"]
+    assert sorted(key.key for key, reason in doubted if reason != MAY_BE_COPY) == [b"ended", b"reused"]
+
+
+async def test_a_difference_that_an_undo_wrote_does_not_outlive_a_later_delete_unlisted():
+    identity, doubted = identity_of("default", "counter", "k"), []
+    damaged = written(Entry.empty("counter"), "lost-1.01", "increment", 1000)
+    async with crdtkv.embedded() as kv:
+        work = Restore({"local": kv}, {"default": Placement()}, Tally(), 1024, doubts=lambda *one: doubted.append(one))
+        await work.run([(identity, damaged)])
+        await kv.counter("k").decrement(900)
+        await work.run([(identity, written(damaged, "lost-1.01", "delete"))])
+    assert [(key.key, reason) for key, reason in doubted] == [(b"k", MAY_BE_COPY)]
 
 
 async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
@@ -198,7 +210,7 @@ async def doubts_of_restore(kv, saved, **since):
     await Restore(
         {"local": kv}, {"default": Placement()}, Tally(), 1024, since=BucketsSince(**since), doubts=found.__setitem__
     ).run(saved)
-    return sorted(key.key.decode() for key in found)
+    return sorted(key.key.decode() for key, reason in found.items() if reason != MAY_BE_COPY)
 
 
 async def saved_sets(*keys):
