@@ -132,9 +132,15 @@ def doubt_about(present: Entry, saved: Entry, may_be_other_life: bool) -> str:
     """Return why a merge may differ from the backup followed by the newer writes; "" if it cannot."""
     if present.type_tag in SINGLE_VALUES:
         return "changed since, perhaps without seeing the backed-up value" if _may_have_forked(present, saved) else ""
-    if present.context.descends(saved.context) or has_ended(saved):
+    seen = present.context
+    if seen.descends(saved.context):
         return ""
-    if _may_undo_removes(present, saved, may_be_other_life):
+    if not are_unrelated(seen, saved.context):
+        is_harmless = saved.context.descends(seen) or (present.is_tombstone and has_ended(saved))
+        return "" if is_harmless else "changed from an older version, and merged"
+    if has_ended(saved):
+        return ""
+    if may_be_other_life or _may_undo_removes(present):
         return "merged with other writes, so removed parts may be back"
     return "merged with other writes to the same parts" if _alters_newer_parts(present, saved) else ""
 
@@ -170,15 +176,8 @@ def _alters_newer_parts(present: Entry, saved: Entry) -> bool:
     return any(place.path[-2:-1] != ("counter",) for place in altered)
 
 
-def _may_undo_removes(present: Entry, saved: Entry, may_be_other_life: bool) -> bool:
-    """Return whether a merge may undo a remove, delete or expiry that has not seen the other side.
-
-    That cannot be ruled out for a key that has gone on from an earlier version, or may be of another life.
-    """
-    if not are_unrelated(present.context, saved.context):
-        return not saved.context.descends(present.context)
-    if may_be_other_life:
-        return True
+def _may_undo_removes(present: Entry) -> bool:
+    """Return whether a key that has seen nothing of its backup has had a remove, a delete or an expiry."""
     if isinstance(present.state, Counter):  # no earlier increment shows, but a slot does if it has ever expired
         return any(slot.reset_counter for slot in present.state.slots.values())
     return traceless_writes(EMPTY, present.context, content_at(present, 0)) > 0

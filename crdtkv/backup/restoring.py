@@ -324,14 +324,16 @@ class Restore:
         ):
             self._put_aside(identity)
             return SUPERSEDED
-        if all((one.value or 0) == value for one in written):
-            return UNCHANGED
         # After disk snapshots or an earlier restore, it may lack decrements as well as increments.
-        if not all(one.context.seen.descends(entry.context) for one in written):
-            if value or grant or not is_anew:
-                self._put_aside(identity)
-            else:
-                self._doubts(key, MAY_BE_COPY)
+        lacking = [one.context.seen for one in written if not one.context.seen.descends(entry.context)]
+        if all((one.value or 0) == value for one in written):
+            if not all(map(entry.context.descends, lacking)):
+                self._doubts(key, "has the backed-up value, but by other writes")
+            return UNCHANGED
+        if lacking and (value or grant or not is_anew):
+            self._put_aside(identity)
+        elif lacking:
+            self._doubts(key, MAY_BE_COPY)
         return SUPERSEDED
 
     def _holders(self, identity: bytes) -> list[Client]:

@@ -125,7 +125,7 @@ async def test_a_difference_that_an_undo_wrote_does_not_outlive_a_later_delete_u
         await work.run([(identity, damaged)])
         await kv.counter("k").decrement(900)
         await work.run([(identity, written(damaged, "lost-1.01", "delete"))])
-    assert [(key.key, reason) for key, reason in doubted] == [(b"k", MAY_BE_COPY)]
+    assert [(key.key, reason) for key, reason in doubted] == [(b"k", "changed from an older version, and merged")]
 
 
 async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
