@@ -85,4 +85,4 @@ def exporting_to(file: Path | None) -> Iterator[Callable[[str], object]]:
 
 def _is_standard_output(file: Path) -> bool:
     """Return whether a name such as /dev/stdout, which may be a regular file, is standard output."""
-    return str(file).startswith(("/dev/", "/proc/")) and os.path.samestat(file.stat(), os.fstat(1))
+    return str(file).startswith(("/dev/", "/proc/")) and file.exists() and os.path.samestat(file.stat(), os.fstat(1))

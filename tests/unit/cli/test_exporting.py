@@ -1,6 +1,7 @@
 """The output of `crdtkv export`: a file that is replaced at the end, or a pipe or device."""
 
 import os
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -39,3 +40,11 @@ def test_a_pipe_is_written_to_and_stays_one(tmp_path: Path) -> None:
 def test_what_cannot_be_written_is_told(file: str) -> None:
     with pytest.raises(StorageError, match=f"{file}: cannot be written: "), exporting_to(Path(file)) as write:
         write("x" * 100_000)
+
+
+@pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="no /dev/shm")
+def test_a_new_file_below_dev_is_an_ordinary_file():
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        with exporting_to(file := Path(directory, "keys.jsonl")) as write:
+            write("{}\n")
+        assert file.read_text() == "{}\n"
