@@ -201,12 +201,9 @@ class Undelete:
         now = await self._target.read(result.key)
         result.memory = _memory_of(now.content)
         self._read_bytes += (result.memory - self._read_bytes) // 8
-        wanted, result.kept, doubt, rewritten = rule(now)
-        rewritten = rewritten.difference(result.written)
-        result.doubt = doubt or (result.doubt if result.has_written else "")
-        seen = now.entry.context.seen
-        if result.inherited and write_count(seen) > result.inherited.writes + 1 and not self._overwrites:
-            result.doubt = result.doubt or "an interrupted run did not check it for concurrent writes"
+        verdict, seen = rule(now), now.entry.context.seen
+        wanted, rewritten = verdict.wanted, verdict.rewritten.difference(result.written)
+        result.kept, result.doubt = verdict.kept, self._doubt_about(result, verdict, seen)
         if wanted.equals(now.content) and not rewritten:
             for actor in writers_in(seen)[:1] if result.has_written else ():  # an earlier attempt may have failed here
                 await self._target.spread(now.ref, Dot(actor, seen.highest(actor)))
@@ -240,6 +237,15 @@ class Undelete:
             await self._target.spread(now.ref, commit.dots[-1])
         # The old expiry of the key may have hidden those of its parts.
         return not wanted.parts or now.content.cutoff is None or is_same(now.content.cutoff, wanted.cutoff)
+
+    def _doubt_about(self, result: _Result, verdict: Verdict, seen: CausalContext) -> str:
+        """Return why a key may be wrong, in view of what this run and an interrupted one have done to it."""
+        if doubt := verdict.doubt or (result.doubt if result.has_written else ""):
+            return doubt
+        if result.inherited and write_count(seen) > result.inherited.writes + 1 and not self._overwrites:
+            return "an interrupted run did not check it for concurrent writes"
+        recounted = sorted(verdict.recounted.difference(result.written))
+        return "; ".join(f"{place}: already undone, unless later increments hide the damage" for place in recounted)
 
     def _note(self, result: _Result, now: Reading, wanted: Content, changed: set[Place], dots: list[Dot]) -> None:
         if not result.has_written or result.key.type_tag in REPLACED_WHOLE:  # else a rival may hide in the new reading

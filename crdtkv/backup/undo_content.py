@@ -46,6 +46,8 @@ class Part(NamedTuple):
     uncut: "Part | None" = None
     #: Whether it is a number or sketch whose writes expire at different times. One write cannot bring that back.
     is_blended: bool = False
+    #: Whether it has increments, which go on from whatever value they find.
+    is_counted: bool = False
 
     def __str__(self) -> str:
         if type(self.value) is tuple:
@@ -145,20 +147,22 @@ def _parts(path: FieldPath, state: Any, expiries: Expiries) -> Iterator[tuple[Pl
         for member, expiry in part_expiries(state, expiries).items():
             score = state.scores[member]
             writes = frozenset([*score.sets, *_counted(score.slots)])
-            yield Place(path, member), Part(score.value, expiry, writes, is_blended=_end_apart(writes, expiries))
+            part = Part(score.value, expiry, writes, is_blended=_end_apart(writes, expiries))
+            yield Place(path, member), part._replace(is_counted=len(writes) > len(score.sets))
     elif kind in WITH_MEMBERS:
         for member, expiry in part_expiries(state, expiries).items():
             yield Place(path, member), Part(None, expiry, frozenset(state.groups[member]))
     elif kind == "bcounter":
         if state.value:  # it cannot be deleted, and one that was never written reads 0 too
             used = sum(share.used for share in state.shares.values())  # its dots also change when rights move
-            yield Place(path), Part(state.value, None, frozenset([used]), record_of("", state))
+            yield Place(path), Part(state.value, None, frozenset([used]), record_of("", state), is_counted=True)
     else:
         record = record_of("", state, expiries)
         value = tuple(values_in(record)) if kind in ("register", "lww") else record.get("sketch", record["value"])
         writes = frozenset(_counted(state.slots) if kind == "counter" else state.dots())
         is_blended = kind in _BLENDING and _end_apart(writes, expiries)
-        yield Place(path), Part(value, record.pop("expires_at_s", None), writes, record, is_blended=is_blended)
+        expiry = record.pop("expires_at_s", None)
+        yield Place(path), Part(value, expiry, writes, record, is_blended=is_blended, is_counted=kind == "counter")
 
 
 def _end_apart(writes: Iterable[Dot], expiries: Expiries) -> bool:

@@ -25,6 +25,8 @@ class Verdict(NamedTuple):
     doubt: str = ""
     #: The parts to write although they look right: they have been written since, and some expiry is hidden.
     rewritten: frozenset[Place] = frozenset()
+    #: The damaged counts that look right. Either an undo has written them, or later increments hide the damage.
+    recounted: frozenset[Place] = frozenset()
 
 
 class History(NamedTuple):
@@ -128,7 +130,13 @@ def reverted(history: History, end_s: float, now: Content, seen: CausalContext, 
         ]
         if Place() in undone & now.parts.keys() or (now.parts and wanted.parts and not is_same(cutoff, now.cutoff)):
             doubts.append("undone, but its expiry may have been set again")
-    return Verdict(wanted, "; ".join(kept), "; ".join(doubts))
+    counts = {place for place, part in now.parts.items() if part.is_counted and now.agrees(good, place)}
+    recounted = frozenset(place for place in counts if _value_in(start, place) != _value_in(end, place))
+    return Verdict(wanted, "; ".join(kept), "; ".join(doubts), recounted=recounted)
+
+
+def _value_in(content: Content, place: Place) -> object:
+    return content.parts[place].value if place in content.parts else None
 
 
 def _hidden_expiries(start: Content, end: Content, places: set[Place]) -> list[str]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import re
 import time
 from unittest import mock
 
@@ -203,8 +204,11 @@ async def test_an_interrupted_key_expires_and_a_second_run_completes_it(kv, oper
             was_killed, writes_left = writes_left < 0, -1
             await (operator.revert(saved, bad) if has_window else operator.undo("run", saved))
             after = await handle.entry()
-            # The first run sets the expiry repeatedly, which the second cannot tell from removes.
-            lines = [line for line in operator.lines if not (has_window and "brought back" in line)]
+            # The first run sets the expiry repeatedly, which the second cannot tell from removes, and its
+            # increments look like an application's.
+            lines = [
+                line for line in operator.lines if not (has_window and re.search("brought back|already undone", line))
+            ]
             lines = [line for line in lines if not (was_killed and " interrupt" in line)]
             assert (after.value, lines) == (before.value, []), (kind, writes)
             assert await cutoff_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), kind

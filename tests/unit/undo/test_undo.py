@@ -30,7 +30,22 @@ async def test_changed_keys_return_and_newer_ones_go(kv, operator, has_window):
     good |= {key: record for key, record in (await records(kv)).items() if key not in bad}
     for counts in (undone, {"unchanged": types * (1 + has_window)}):
         undo = operator.revert(saved, damaged) if has_window else operator.undo("roll_back", saved, b"user:")
-        assert (await undo, await records(kv), operator.lines) == (counts, good, [])
+        assert (await undo, await records(kv)) == (counts, good)
+        is_repeat = has_window and counts != undone
+        assert operator.listed == [f"{kind}/user:old" for kind in ("bcounter", "counter", "map") if is_repeat]
+
+
+async def test_a_count_that_later_increments_have_brought_back_is_listed(kv, operator):
+    async def add(amount):
+        await kv.counter("k").increment(amount)
+        await kv.map("k").update(increment={"stock": amount})
+        await kv.board("k").increment("ada", amount)
+        await (kv.bcounter("k").increment(amount) if amount > 0 else kv.bcounter("k").decrement(-amount))
+        return await operator.save()
+
+    good, bad, _ = await add(10), await add(-1), await add(1)
+    assert await operator.revert(good, bad) == {"unchanged": 4}
+    assert operator.listed == ["bcounter/k", "board/k", "counter/k", "map/k"]
 
 
 async def test_an_overwritten_key_has_lost_its_damage_even_if_it_only_grows(kv, operator):
