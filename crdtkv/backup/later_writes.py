@@ -70,6 +70,12 @@ class BucketsSince(NamedTuple):
     restored: frozenset[str] = frozenset()
     #: Those that may have older data than the backup, each with the time before which that may lack its deletes.
     forgotten_ms: Mapping[str, int] = {}
+    #: The time of the backup.
+    made_ms: int = 0
+
+    def may_have_older_keys(self, bucket: str) -> bool:
+        """Return whether a key that has seen nothing of its backup may be from before it, rather than newer."""
+        return bucket in self.restored or bucket in self.forgotten_ms
 
 
 class Compared(NamedTuple):
@@ -128,7 +134,7 @@ def may_be_later_life(present: Entry, saved: Entry) -> bool:
     return present.type_tag not in SINGLE_VALUES and are_unrelated(present.context, saved.context)
 
 
-def doubt_about(present: Entry, saved: Entry, may_be_other_life: bool) -> str:
+def doubt_about(present: Entry, saved: Entry, may_be_other_life: bool, made_ms: int = 0) -> str:
     """Return why a merge may differ from the backup followed by the newer writes; "" if it cannot."""
     if present.type_tag in SINGLE_VALUES:
         return "changed since, perhaps without seeing the backed-up value" if _may_have_forked(present, saved) else ""
@@ -139,7 +145,8 @@ def doubt_about(present: Entry, saved: Entry, may_be_other_life: bool) -> str:
         is_harmless = saved.context.descends(seen) or (present.is_tombstone and has_ended(saved))
         return "" if is_harmless else "changed from an older version, and merged"
     if has_ended(saved):
-        return ""
+        has_expired_since = (cutoff_of(saved.cutoffs) or 0) > from_wall_ms(made_ms) and not present.is_tombstone
+        return "has outlived the expiry in the backup, perhaps with earlier writes" if has_expired_since else ""
     if may_be_other_life or _may_undo_removes(present):
         return "merged with other writes, so removed parts may be back"
     return "merged with other writes to the same parts" if _alters_newer_parts(present, saved) else ""
@@ -256,7 +263,7 @@ async def compare_in(
             continue
         present = Entry.from_bytes(encoded)
         found.seen[identity] = found.seen.get(identity, EMPTY).merge(present.context)
-        if doubt := doubt_about(present, entry, bucket in since.restored or bucket in since.forgotten_ms):
+        if doubt := doubt_about(present, entry, since.may_have_older_keys(bucket), since.made_ms):
             found.mixed[identity] = doubt
         if may_be_copy(present, entry):
             found.copied.add(identity)

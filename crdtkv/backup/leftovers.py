@@ -57,7 +57,7 @@ def _may_be_from_before(entry: Entry, horizon_ms: int) -> bool:
 
 async def _entries_in(client: Client, bucket: str, prefix: bytes) -> AsyncIterator[tuple[bytes, Entry]]:
     executor, level = executor_of(client), level_for(client)
-    prefixes = tuple(identity_prefix(bucket, kind) + prefix for kind in TYPES if kind != "bcounter")
+    prefixes = tuple(identity_prefix(bucket, kind) + prefix for kind in TYPES)
     for partition in range(client.topology.partitions):
         after: bytes | None = b""
         while after is not None:

@@ -301,9 +301,10 @@ class Restore:
         written = [one for one in present if one.context.seen]
         is_anew = all(are_unrelated(one.context.seen, entry.context) for one in written)
         grant = next(filter(None, (granted_in(one.state) for one in written)), None)
+        unrelated = "has writes that the backup lacks" if self._since.may_have_older_keys(key.bucket) else MAY_BE_COPY
         if self._since.has_intents and 0 < value <= MAX_WHOLE and is_anew and (grant is None or grant[0] == value):
             if written and not grant:
-                self._doubts(key, MAY_BE_COPY)
+                self._doubts(key, unrelated)
             clients = self._holders(identity)
             granted = granting(*(grant or (value, _heir_in(clients[0], identity)))).to_bytes()
             await asyncio.gather(*(client.restore(identity, granted, timeout=RESTORE_S) for client in clients))
@@ -333,7 +334,7 @@ class Restore:
         if lacking and (value or grant or not is_anew):
             self._put_aside(identity)
         elif lacking:
-            self._doubts(key, MAY_BE_COPY)
+            self._doubts(key, unrelated)
         return SUPERSEDED
 
     def _holders(self, identity: bytes) -> list[Client]:

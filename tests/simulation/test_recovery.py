@@ -17,7 +17,7 @@ from crdtkv.backup.needed_keys import NeededKeys
 from crdtkv.backup.recovery import Recoverable
 from crdtkv.backup.selection import Selection
 from crdtkv.backup.undo_rules import undeleted
-from crdtkv.cli.cluster import backup_restore
+from crdtkv.cli.cluster import backup_buckets, backup_restore
 from crdtkv.operations.distant_restore import DistantRestore
 from crdtkv.server.backups import Backups
 from crdtkv.sim.world import host
@@ -135,6 +135,10 @@ def copied_count_is_doubled_unlisted():
     return replaced(later_writes, "may_be_copy", lambda *_: False)
 
 
+def dropped_keys_return_with_a_snapshot():
+    return replaced(backup_buckets, "_undropped", lambda *_: set())
+
+
 #: By bug: its scenes, and how the name of a check that finds it may begin.
 BUGS = {
     lives_of_a_key_are_merged: (["night"], ("export", "restore", "undelete", "snapshots")),
@@ -157,6 +161,7 @@ BUGS = {
     changed_key_is_taken_for_an_unfinished_one: (["revocation"] * 2, "undelete"),
     write_loses_to_an_undo_unlisted: (["raced_undo"] * 2, "undelete"),
     copied_count_is_doubled_unlisted: (["undelete_before_restore"], "undelete, then restore"),
+    dropped_keys_return_with_a_snapshot: (["snapshots_before_a_drop"], "snapshots, then restore"),
     distant_datacenter_keeps_serving: (["separate_networks"], ("restore", "snapshots")),
     interrupted_later_run_begins_as_the_first: (["separate_networks"], "progress"),
 }
@@ -171,6 +176,7 @@ FIRST_SEEDS = {
 }
 #: These take several coincidences, so their scenes are named at night too.
 RAREST = {
+    dropped_keys_return_with_a_snapshot,
     copied_count_is_doubled_unlisted,
     write_loses_to_an_undo_unlisted,
     changed_key_is_taken_for_an_unfinished_one,

@@ -94,8 +94,25 @@ async def restore_buckets(
     statuses = await statuses_of(clients) | distant
     outdated = frozenset(outdated_in(statuses, saved.keys() - (anew - ended), backup.made_at_s))
     restored, is_sole = anew.intersection(ended, live), len(backup.nodes) == 1
+    existing = live.keys() & (selected or live) if is_same else ended.intersection(live).difference(backup.buckets)
+    undropped = _undropped(backup, existing, dict(sorted(generations)) if is_same else {})
     lacked = _forgotten_ms(backup, saved.keys() - (anew - restored), restored)
-    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, lacked)
+    lacked |= dict.fromkeys(undropped & saved.keys(), made_ms := int(1000 * backup.made_at_s))
+    return BucketsSince(
+        anew, frozenset(emptied), has_intents, may_have_forked, is_sole, outdated, restored, lacked, made_ms
+    )
+
+
+def _undropped(backup: "Backup", existing: set[str], generations: dict[str, int]) -> set[str]:
+    """Name and return the buckets that may be from before a drop in the backup, as after disk snapshots.
+
+    Another cluster has no comparable `generations`. It has such a bucket only from an earlier restore.
+    """
+    names = {name for name in existing if generations.get(name, 0) < backup.generations.get(name, 0)}
+    for name in sorted(names):
+        again = f", and restore it with --bucket {name}" if name in backup.buckets else ""
+        complain(f"the backup has a drop of bucket {name} that the cluster may lack: if so, drop it again{again}")
+    return names
 
 
 def _check_not_distant(existing: dict[str, dict[str, Any]], plan: BucketPlan, distant: Statuses) -> None:

@@ -63,7 +63,7 @@ class Story:
         kinds = [self.bad_deploy, self.disaster, self.rehearsal, self.storm, self.night, self.needless_restore]
         kinds += [self.dropped_bucket, self.moved_bucket, self.lost_datacenter, self.snapshots, self.lost_object]
         kinds = [self.backup, *random.sample(kinds, 4)]
-        kinds += [self.undelete_before_restore] * (self.seed % 10 == 9)
+        kinds += {8: [self.snapshots_before_a_drop], 9: [self.undelete_before_restore]}.get(self.seed % 10, [])
         if self.shape.datacenters > 1:
             kinds += ([self.separate_networks], [self.partition], [])[self.seed % 3]  # as often as each of the others
         with oracle.watching_backups():
@@ -420,7 +420,22 @@ class Story:
         self.oracle.recovered("restore of a backlog", done, lost_s, lambda _: (lost_s, lost_s), shared)
         self.oracle.must("create")
 
-    def snapshots(self, restores=False):
+    def snapshots_before_a_drop(self):
+        self.snapshots(restores=True, drops=True)
+
+    def _recreate(self, bucket):
+        self._hold()
+        self.oracle.settle()
+        client = self.applications.clients["eu"]
+        for change in (client.drop_bucket, client.create_bucket):
+            self.machine.wait(change(bucket))
+            self.machine.sleep(8)
+        for key in [key for key in self.oracle.model.histories if key.bucket == bucket]:
+            self.oracle.model.reset(key, self.now_s, [{}])
+        self.oracle.settle()
+        self.oracle.must("create")
+
+    def snapshots(self, restores=False, drops=False):
         """Put back the disk of one node, or those of all, whose data centers took their snapshots hours apart."""
         site, put_back, windows = self.site, [], {}
         is_all = restores or len(site.nodes) == 1 or self.random.random() < 0.6
@@ -433,6 +448,8 @@ class Story:
             put_back += [site.snapshot_datacenter(name)] if with_nats else disks
             windows[name] = self.oracle.settled_s, self.now_s
             self.random.choice((self.night, self._work))()
+        if drops:
+            self._recreate("orders")
         if goes_forward:
             self._catch_up()
         self._hold()

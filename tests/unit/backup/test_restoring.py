@@ -128,6 +128,16 @@ async def test_a_difference_that_an_undo_wrote_does_not_outlive_a_later_delete_u
     assert [(key.key, reason) for key, reason in doubted] == [(b"k", "changed from an older version, and merged")]
 
 
+@pytest.mark.parametrize(("made_ago_s", "is_doubted"), [(200, True), (50, False)])
+async def test_a_key_whose_backup_has_expired_since_is_doubted(made_ago_s, is_doubted):
+    _, saved = in_life("set", EU, -100, 1)
+    async with crdtkv.embedded() as kv:
+        await kv.set("k").add("admin")
+        made_ms = int(1000 * (time.time() - made_ago_s))
+        doubted = await doubts_of_restore(kv, [(identity_of("default", "set", "k"), saved)], made_ms=made_ms)
+    assert doubted == ["k"] * is_doubted
+
+
 async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
     async def write(kv, number):
         await kv.set("k").add(number)
