@@ -187,7 +187,8 @@ def choose(
     if inexact and warn:
         warn(f"writes before {shown_time(at_ms)} may be missing: {obstacle}")
         return inexact[-1], at_ms
-    advice = [*_nearest(spans, at_ms), *(["--allow-incomplete recovers what there is"] if inexact else [])]
+    advice = [*_nearest(spans, [one.base for one in found], at_ms)]
+    advice += ["--allow-incomplete recovers what there is"] if inexact else []
     raise ConfigError("; ".join([f"{shown_time(at_ms)} cannot be recovered: {obstacle}", *advice]))
 
 
@@ -195,8 +196,11 @@ def _end_of(one: Recoverable) -> int:
     return one.base.ended_ms
 
 
-def _nearest(spans: list[Span], at_ms: int) -> Iterable[str]:
-    if earlier := [span.last_ms for span in spans if span.last_ms < at_ms]:
-        yield f"the nearest earlier time is {shown_time(max(earlier))}"
+def _nearest(spans: list[Span], bases: list[Base], at_ms: int) -> Iterable[str]:
+    """Name the data that can be recovered instead; `bases` are in order."""
+    if earlier_ms := max([span.last_ms for span in spans if span.last_ms < at_ms], default=0):
+        yield f"the nearest earlier time is {shown_time(earlier_ms)}"
+    if nearer := [base.name for base in bases if earlier_ms < base.ended_ms <= at_ms]:
+        yield f"backup {nearer[-1]} has later data, which --name selects without --at"
     if later := [span.first_ms for span in spans if span.first_ms > at_ms]:
         yield f"the nearest later time is {shown_time(min(later))}"

@@ -19,7 +19,7 @@ from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.recovery import Recoverable, choose, recoverable_at, recoverable_in, with_last_backups
 from crdtkv.backup.repository import LATEST, Repository, Skip
 from crdtkv.backup.series_index import LOST
-from crdtkv.backup.timelines import Timeline, in_service, timelines_of
+from crdtkv.backup.timelines import GONE_AFTER_MS, Timeline, in_service, timelines_of
 from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError, StorageError
 from crdtkv.wire.archive_marks import RESOLUTION_MS
@@ -116,6 +116,7 @@ class Selection:
             found = self._before_forks(found)
         source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)
         self._check_branch(source, chosen_ms)
+        self._name_earlier_branch(source, chosen_ms)
         if at_ms is None and not may_be_incomplete:
             self._check_end(found, chosen_ms)
             if self._purpose.rebuilds:  # the writes since the nodes' last reports
@@ -285,6 +286,15 @@ class Selection:
                 "`backup export`"
             )
         self._note(problem)
+
+    def _name_earlier_branch(self, source: Recoverable, at_ms: int) -> None:
+        """Warn of a recent rollback before a backup. The archive cannot tell whether a restore has made up for it."""
+        end_ms = branch_of(source.ledger, at_ms - GONE_AFTER_MS, self._buckets).last_ms
+        if end_ms < min(source.base.began_ms, source.ledger.last_ms):
+            self._note(
+                f"disks were lost or rolled back after {shown_time(end_ms)}. This data lacks the writes that were lost "
+                "then, unless a restore had brought them back: if none had, restore a time before that too"
+            )
 
     def _check_end(self, found: list[Recoverable], exact_ms: int) -> None:
         """Refuse to write the data of the last exact time if an archive has later writes."""

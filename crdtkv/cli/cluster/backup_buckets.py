@@ -111,7 +111,10 @@ def _undropped(backup: "Backup", existing: set[str], generations: dict[str, int]
     names = {name for name in existing if generations.get(name, 0) < backup.generations.get(name, 0)}
     for name in sorted(names):
         again = f", and restore it with --bucket {name}" if name in backup.buckets else ""
-        complain(f"the backup has a drop of bucket {name} that the cluster may lack: if so, drop it again{again}")
+        complain(
+            f"the backup has a drop of bucket {name} that the cluster may lack. Unless you have repeated that drop, "
+            f"or need the bucket's newer writes, drop it now{again}"
+        )
     return names
 
 

@@ -144,6 +144,17 @@ def test_the_changes_of_a_backup_end_when_the_last_node_goes_back(stored):
         new.at([of(REAL, 1)], ms(6), True)
 
 
+def test_a_time_after_a_rollback_comes_with_a_warning_and_a_refusal_names_a_later_backup(stored, capsys):
+    backups = [of(REAL, 1), of(REAL, 6), of(REAL, 8)]
+    repository = stored(*backups, ledger=rolled_back([Rollback(ms(2), ms(5), "eu", FOUR)] * 4))
+    selection = Selection(repository, (), Purpose(REAL, rebuilds=True), print)
+    for hours, is_warned in ((2, False), (7, True)):
+        selection.at(backups, ms(hours), False)
+        assert ("lacks the writes that were lost" in capsys.readouterr().out) == is_warned
+    with pytest.raises(ConfigError, match=r"nearest earlier time .* backup at8 has later data"):
+        selection.at(backups, ms(9), False)
+
+
 def test_a_restored_bucket_is_not_taken_for_lost_because_the_archiver_resumed_later(stored):
     backups = of(REAL, 1), of(REAL, 4, ["orders"]), of(REAL, 6, ["orders"])
     assert latest(stored(*backups, ledger=rolled_back([Rollback(ms(2), ms(5), "eu", FOUR)] * 4)), REBUILDING) == "at6"
