@@ -14,7 +14,7 @@ A bucket that is created or altered keeps the restrictions of both the backup an
 is lost, or the backup has not recorded it, the plan has a note.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from crdtkv.client.bucket_description import BucketDescription
@@ -69,7 +69,7 @@ def plan_buckets(
     Raises:
         InvalidRequest: one does not fit the cluster's data centers, or its data would reach an excluded one.
     """
-    plan = BucketPlan({}, {}, [])
+    plan, kept = BucketPlan({}, {}, []), []
     for name, bucket in saved.items():
         now = live.get(name)
         filed = BucketConfig(**now.options) if now and not now.is_managed else config.buckets.get(name, BucketConfig())
@@ -87,23 +87,26 @@ def plan_buckets(
                 plan.notes.append(f"bucket {name} keeps its options; the backup has {_shown(differences)}")
             if bucket.options.conditional_datacenter and _has_several_deciders(now, config):
                 plan.notes.append(f"bucket {name} had a deciding data center: {_UNDECIDED}")
-            if not may_relocate:
-                check_confined(name, bucket, now, config.datacenters)
+            kept.append((name, bucket, now))
+    if not may_relocate:
+        check_confined(kept, config.datacenters)
     return plan
 
 
-def check_confined(name: str, saved: SavedBucket, now: BucketDescription, datacenters: Collection[str]) -> None:
-    """Check that a bucket is stored in no data center that it excluded when it was backed up.
+def check_confined(buckets: Iterable[tuple[str, SavedBucket, BucketDescription]], datacenters: Collection[str]) -> None:
+    """Check that no bucket is stored in a data center that it excluded when it was backed up.
 
     Raises:
-        InvalidRequest: it is, or is moving to one.
+        InvalidRequest: some are, or are moving to one. It names them all, because one option consents to all.
     """
-    before = saved.options.placement
-    if others := sorted(one for one in {*(now.datacenters or datacenters), *now.served_by} if not before.includes(one)):
-        raise InvalidRequest(
-            f"bucket {name!r} was confined to {', '.join(before.datacenters)}, but this cluster stores it in "
-            f"{', '.join(others)}: move it with `crdtkv bucket alter`, or pass --allow-relocation"
-        )
+    problems = []
+    for name, saved, now in buckets:
+        before, holders = saved.options.placement, {*(now.datacenters or datacenters), *now.served_by}
+        if others := ", ".join(sorted(one for one in holders if not before.includes(one))):
+            confined = ", ".join(before.datacenters)
+            problems.append(f"bucket {name!r} was confined to {confined}, but this cluster stores it in {others}")
+    if problems:
+        raise InvalidRequest(f"{'; '.join(problems)}: move it with `crdtkv bucket alter`, or pass --allow-relocation")
 
 
 def check_not_dropped(

@@ -116,7 +116,7 @@ class Selection:
             found = self._before_forks(found)
         source, chosen_ms = choose(found, at_ms, self._buckets, self._note if may_be_incomplete else None)
         self._check_branch(source, chosen_ms)
-        self._name_earlier_branch(source, chosen_ms)
+        self._name_earlier_branches(source, chosen_ms)
         if at_ms is None and not may_be_incomplete:
             self._check_end(found, chosen_ms)
             if self._purpose.rebuilds:  # the writes since the nodes' last reports
@@ -287,13 +287,13 @@ class Selection:
             )
         self._note(problem)
 
-    def _name_earlier_branch(self, source: Recoverable, at_ms: int) -> None:
-        """Warn of a recent rollback before a backup. The archive cannot tell whether a restore has made up for it."""
-        end_ms = branch_of(source.ledger, at_ms - GONE_AFTER_MS, self._buckets).last_ms
-        if end_ms < min(source.base.began_ms, source.ledger.last_ms):
+    def _name_earlier_branches(self, source: Recoverable, at_ms: int) -> None:
+        """Warn of the recent rollbacks before a backup. The archive cannot tell whether restores have repaired them."""
+        end_ms, until_ms = at_ms - GONE_AFTER_MS, min(source.base.began_ms, source.ledger.last_ms)
+        while (end_ms := branch_of(source.ledger, end_ms, self._buckets).last_ms) < until_ms:
             self._note(
-                f"disks were lost or rolled back after {shown_time(end_ms)}. This data lacks the writes that were lost "
-                "then, unless a restore had brought them back: if none had, restore a time before that too"
+                f"disks were lost or rolled back after {shown_time(end_ms - RESOLUTION_MS)}. This data lacks the "
+                "writes that were lost then, unless a restore had brought them back: if none had, restore that time too"
             )
 
     def _check_end(self, found: list[Recoverable], exact_ms: int) -> None:

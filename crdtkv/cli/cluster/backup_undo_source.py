@@ -104,7 +104,7 @@ class Source:
     def _check(self, data: "Backup", removes: bool) -> None:
         bucket = self.bucket.name
         if not self.allow_relocation and (saved := data.buckets.get(bucket)):
-            check_confined(bucket, saved, self.bucket, self.cluster.datacenters)
+            check_confined([(bucket, saved, self.bucket)], self.cluster.datacenters)
         if removes and bucket in data.omitted_buckets:  # it would pass for an empty one
             raise InvalidRequest(f"bucket {bucket!r} cannot be rolled back: it was stored only in other data centers")
         data.select([bucket], b"" if removes else self.prefix, self.allow_incomplete)  # all its keys may be newer

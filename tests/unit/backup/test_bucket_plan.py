@@ -48,6 +48,12 @@ def test_a_bucket_that_reaches_an_excluded_data_center_needs_consent(now):
     assert plan(IN_EU, now, may_relocate=True)[:2] == ({}, {})
 
 
+def test_a_refusal_names_every_bucket_that_the_consent_would_cover():
+    saved = dict.fromkeys("ab", SavedBucket(IN_EU, True, is_known=True))
+    with pytest.raises(InvalidRequest, match=r"'a' was confined.*'b' was confined"):
+        plan_buckets(saved, dict.fromkeys("ab", live()), CONFIG, (), False, False)
+
+
 def test_a_bucket_that_exists_keeps_its_options():
     assert plan(BucketConfig(ttl_s=5), live(datacenters=["eu"])) == (
         {}, {}, ["bucket one keeps its options; the backup has ttl_s=5.0 datacenters=None"],

@@ -146,11 +146,11 @@ def test_the_changes_of_a_backup_end_when_the_last_node_goes_back(stored):
 
 def test_a_time_after_a_rollback_comes_with_a_warning_and_a_refusal_names_a_later_backup(stored, capsys):
     backups = [of(REAL, 1), of(REAL, 6), of(REAL, 8)]
-    repository = stored(*backups, ledger=rolled_back([Rollback(ms(2), ms(5), "eu", FOUR)] * 4))
+    repository = stored(*backups, ledger=rolled_back([Rollback(ms(n), ms(n + 1), "eu", FOUR) for n in (2, 4)] * 4))
     selection = Selection(repository, (), Purpose(REAL, rebuilds=True), print)
-    for hours, is_warned in ((2, False), (7, True)):
+    for hours, warnings in ((2, 0), (7, 2)):
         selection.at(backups, ms(hours), False)
-        assert ("lacks the writes that were lost" in capsys.readouterr().out) == is_warned
+        assert capsys.readouterr().out.count("lacks the writes that were lost") == warnings
     with pytest.raises(ConfigError, match=r"nearest earlier time .* backup at8 has later data"):
         selection.at(backups, ms(9), False)
 
