@@ -7,8 +7,9 @@ that do not match the disk. One scan builds the trees of all shards of a partiti
 Tokens are uniform, so the first page of a scan shows how large the partition is. That sets the depth of the new trees'
 segments; writes need not count anything. Rows of other shards count too, because repair has to read past them.
 
-The first page of a copy or a restore shows the same, so its partition is built again at once, while it is nearly empty.
-Otherwise each difference would cost a whole leaf until the scrub came by: 15 MB, for three days, at 1 TB.
+In a tree that is far too shallow, each difference costs up to a whole leaf: 15 MB at 1 TB, where the scrub takes three
+days. So the first page of a copy or a restore has its partition built again at once, while it is nearly empty. Puts can
+outrun the scrub too; it reads a partition that has outgrown its tree at the higher rate of repair.
 """
 
 from crdtkv.config.model import RepairConfig
@@ -34,8 +35,10 @@ ROW_BYTES_MIN = 1024
 ENTRY_BYTES = 4096
 #: A shorter first page, as on a slow disk, says too little about the size of its partition.
 SAMPLE_ROWS_MIN = 64
-#: A copied page of this many rows deepens a tree that is this many levels too shallow; its estimate is rough.
-COPIED_ROWS_MIN, LEVELS_SHORT = 16, 2
+#: The same for a copied page.
+COPIED_ROWS_MIN = 16
+#: A tree that lacks this many levels is far too shallow. One level may be an error of the estimate.
+LEVELS_SHORT = 2
 
 
 class TreeBuilder:
@@ -61,8 +64,8 @@ class TreeBuilder:
         self._pass_began_s = kernel.step.now.monotonic_s
         #: Whether the partition being scrubbed takes several steps; then a restart resumes after it.
         self._is_long = False
-        #: Whether its trees are growing; then the next ones probably should, too.
-        self._is_growing = False
+        #: By how many levels its trees are growing; if by any, the next ones probably should, too.
+        self._added_levels = 0
         #: The entries read so far of each partition being scanned, and those of the last whole one, weighted by size.
         self._read: dict[int, float] = {}
         self._last_entries: float | None = None
@@ -155,7 +158,10 @@ class TreeBuilder:
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])
-        pause_s = size / (self._config.scrub_mib_per_s * 1024 * 1024)
+        mib_per_s = self._config.scrub_mib_per_s
+        if self._added_levels >= LEVELS_SHORT:
+            mib_per_s = max(mib_per_s, self._config.max_mib_per_s)
+        pause_s = size / (mib_per_s * 1024 * 1024)
         if partition in self._cursors:
             self._is_long = True
             return pause_s
@@ -163,7 +169,7 @@ class TreeBuilder:
         if self._is_long:  # small partitions are soon verified again, and an idle node should not write
             self._is_long = False
             self._store.put(rows.SCRUBBED, partition.to_bytes(8, "big"))
-        return pause_s if self._is_growing else max(pause_s, self._config.rebuild_s)
+        return pause_s if self._added_levels else max(pause_s, self._config.rebuild_s)
 
     def _build_some(self, partition: int, limit: int, patience: int, job: Job) -> list[tuple[bytes, bytes]]:
         """Scan the next piece of a partition; return the rows that were read."""
@@ -209,12 +215,12 @@ class TreeBuilder:
         return depth
 
     def _begin(self, partition: int, wanted: int | None) -> None:
-        self._is_growing = False
+        self._added_levels = 0
         for shard in self._own[partition]:
             before = self._forest.without_pending(shard)
             depth = wanted if wanted is not None else before.segments.depth if before is not None else 0
-            if before is not None and before.segments.depth < depth:
-                self._is_growing = True
+            if before is not None:
+                self._added_levels = max(self._added_levels, depth - before.segments.depth)
             self._forest.begin(shard, depth)
 
     def _corrected(self, shard: int) -> None:

@@ -120,6 +120,17 @@ def test_a_tree_grows_and_shrinks_with_its_partition_within_the_memory_bound():
     assert cluster.mismatch() == ""
 
 
+def test_the_scrub_hurries_after_a_bulk_load_until_the_trees_fit():
+    cluster = Counted(repair=QUIET | {"rebuild_s": 0.25, "segment_entries": 0.5, "scrub_mib_per_s": 0.1})
+    cluster.fill(numbered(b"k", 2400))
+    cluster.run(3)
+    assert [cluster.parts.anti_entropy._forest.tree(shard).segments.depth for shard in range(4)] == [3] * 4
+    cluster.reads.clear()
+    cluster.run(10)
+    assert 0 < cluster.reads[b"d"] < 1500, "about 100 rows a second, and a page"
+    assert cluster.mismatch() == ""
+
+
 def in_one_leaf(number):
     keys = (b"k%d" % suffix for suffix in count())
     found = islice((key for key in keys if leaf_of(storage_key_of(HEAD + key), 1) == 7), number)
