@@ -57,8 +57,9 @@ class Compacting:
         self._config = config
         self._between = between
         self._saved = int.from_bytes(store.get(rows.DROPPED_BYTES) or b"", "big")
-        #: The core's count of dropped bytes when the last pass began; negative for one of an earlier run.
+        #: The core's `_counts` when the last pass began; negative for one of an earlier run.
         self._freed_until = -self._saved
+        self._blobs_freed_until = 0
         progress = store.get(rows.ERASURE)
         self._since_ms, self._last_blob = (0, 0) if progress is None else _PROGRESS.unpack(progress)
         self._is_new = progress is None
@@ -108,13 +109,13 @@ class Compacting:
         began_s, self._is_running = time.monotonic(), True
         try:
             if may_resume and self._last_blob and not self.problem:
-                dropped_bytes = await self.with_core(self._dropped_bytes)
+                counts = await self.with_core(_counts)
                 await self._rewrite_blobs(self._last_blob)
             else:
-                dropped_bytes = await self.with_core(self._begin)
+                counts = await self.with_core(self._begin)
                 await self._rewrite_all()
             await self._wait_for_deletions()
-            self._freed_until += dropped_bytes
+            self._freed_until, self._blobs_freed_until = counts
             await self.with_core(partial(self._note, 0, 0))
             self.problem = ""
         except (StorageError, OSError) as error:
@@ -151,8 +152,8 @@ class Compacting:
             entries.remnants.are_new |= self._has_history  # earlier releases kept no record
             entries.remnants.save(core.parts.kernel.step.now.wall_ms)
             self._note(0, 0, core)
-        dropped_bytes, age_s = self._dropped_bytes(core), self._age_s(core)
-        if abs(dropped_bytes - self._saved) >= blob_policy.DROPPED_BYTES_MIN // 8:
+        freeable_bytes, age_s = self._freeable_bytes(core), self._age_s(core)
+        if abs(freeable_bytes - self._saved) >= blob_policy.DROPPED_BYTES_MIN // 8:
             self._note(self._since_ms, self._last_blob, core)
         if age_s is None:
             return False
@@ -160,7 +161,7 @@ class Compacting:
         # A pass that has failed may have rewritten all tables, so only a full disk hurries the next one.
         if self.is_urgent(core) and not (self.problem and entries.has_disk_space):
             return paused_s >= (RETRY_S if self.problem else 0) + min(pause_s, PAUSE_S)
-        is_wanted = self._since_ms > 0 or blob_policy.should_compact(self._store.figures(), dropped_bytes)
+        is_wanted = self._since_ms > 0 or blob_policy.should_compact(self._store.figures(), freeable_bytes)
         return is_wanted and paused_s >= max(pause_s, PAUSE_S)
 
     def _excess_garbage(self) -> int:
@@ -170,24 +171,32 @@ class Compacting:
     def _dropped_bytes(self, core: NodeCore) -> int:
         return core.parts.replica.entries.dropped_bytes - self._freed_until
 
+    def _freeable_bytes(self, core: NodeCore) -> int:
+        """Return the dropped bytes without the large values that cannot be in a blob file.
+
+        Those have died before a flush, or ordinary compactions have collected them, as in a flow of expiring keys.
+        """
+        large_bytes = core.parts.replica.entries.shrunk_blob_bytes - self._blobs_freed_until
+        return self._dropped_bytes(core) - max(0, large_bytes - self._store.figures()["blob_bytes"])
+
     def _age_s(self, core: NodeCore) -> float | None:
         since_ms = self._since_ms or core.parts.replica.entries.remnants.since_ms
         return max(0, core.parts.kernel.step.now.wall_ms - since_ms) / 1000 if since_ms else None
 
     def _note(self, since_ms: int, last_blob: int, core: NodeCore) -> None:
         self._since_ms, self._last_blob, self._is_new = since_ms, last_blob, False
-        self._saved = self._dropped_bytes(core)
+        self._saved = self._freeable_bytes(core)
         self._store.put(rows.ERASURE, _PROGRESS.pack(since_ms, last_blob))
         self._store.put(rows.DROPPED_BYTES, self._saved.to_bytes(8, "big"))
 
-    def _begin(self, core: NodeCore) -> int:
-        """Take over the remnants so far; return their bytes."""
+    def _begin(self, core: NodeCore) -> tuple[int, int]:
+        """Take over the remnants so far; return the `_counts` that include them."""
         remnants = core.parts.replica.entries.remnants
         for row in self._store.scan_keys(*rows.DEAD_LETTER_RANGE, 1 << 20):
             self._store.delete(row)
         self._note(self._since_ms or remnants.since_ms or core.parts.kernel.step.now.wall_ms, 0, core)
         remnants.clear()
-        return self._dropped_bytes(core)
+        return _counts(core)
 
     async def _rewrite_all(self) -> None:
         """Do the first three steps; several times, if the disk has no room to fold all patches at once."""
@@ -254,6 +263,11 @@ class Compacting:
                     await asyncio.wait([compaction])
             compaction.exception()
             raise
+
+
+def _counts(core: NodeCore) -> tuple[int, int]:
+    entries = core.parts.replica.entries
+    return entries.dropped_bytes, entries.shrunk_blob_bytes
 
 
 def _fold(start: bytes, core: NodeCore) -> tuple[bytes | None, int]:

@@ -165,6 +165,19 @@ async def test_many_deletes_free_their_space_also_across_a_restart(tmp_path):
         await eventually(lambda: asyncio.to_thread(store.figures), lambda sizes: sizes["blob_bytes"] < 4 * MIB)
 
 
+@pytest.mark.parametrize("is_flushed", [False, True])
+async def test_large_values_that_are_in_no_blob_file_make_no_pass_due(tmp_path, monkeypatch, is_flushed):
+    monkeypatch.setattr(erasure.Erasure, "run", lambda _: asyncio.Event().wait())
+    values = {str(number): secret(number, 400_000) for number in range(25)}
+    async with opened(tmp_path) as (cluster, kv):
+        node = cluster.nodes["eu-1"]
+        await put_all(kv, values)
+        if is_flushed:
+            node.disk.store.flush()
+        await asyncio.gather(*map(kv.delete, values))
+        assert await node.disk._erasure.compacting.compact_if_due() == is_flushed
+
+
 async def test_a_pass_without_room_says_so_and_a_restart_resumes_it(tmp_path, monkeypatch):
     async with opened(tmp_path) as (_, kv):
         await put_all(kv, {"gone": GONE, "kept": secret("large", 400_000)})

@@ -40,6 +40,7 @@ from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.node.replica.traced_keys import TracedKeys
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage import rows
+from crdtkv.storage.blob_policy import BLOB_BYTES_MIN
 from crdtkv.storage.patching import PatchingStore
 
 _REGISTER: Final = HEADS["register"]
@@ -80,6 +81,8 @@ class StoredEntries:
         self.traced = TracedKeys(kernel, store, self.expiring)
         self.full = FullCollections(limits.entry_bytes_max)
         self._shrunk_bytes = 0
+        #: The part of `dropped_bytes` that was in large values of keys that are still stored.
+        self.shrunk_blob_bytes = 0
         self.recent = RecentDeltas(kernel.step.budget.recent_bytes)
         self._cache = EntryCache(cache_mib * 1024 * 1024)
         self._forest = forest
@@ -198,6 +201,8 @@ class StoredEntries:
             self.tombstones.forget(storage_key)
         if entry.size < before.size and (expires_at == 0 or 2 * entry.size < before.size):
             self._shrunk_bytes += before.size - entry.size
+            if before.size >= BLOB_BYTES_MIN:
+                self.shrunk_blob_bytes += before.size - entry.size
         whole_bytes = self.limits.small_bytes(key.type_tag)
         if entry.size > whole_bytes or before.size > whole_bytes:
             self._put_large(key, entry, change, before.may_be_patched)
