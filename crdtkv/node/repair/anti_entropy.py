@@ -178,7 +178,7 @@ class AntiEntropy(Scheduled):
         if isinstance(request, FillPage):
             self.expect_pages(request.next_within_ms / 1000)
             request = GiveEntries(request.id, request.shard, request.entries)
-        answer(self, self._comparison, node, request)
+        answer(self, self._comparison, node, request, self._copying.coming)
 
     def expect_pages(self, within_s: float) -> None:
         """Note that pages of another data center are on their way to the replicas of this node's shards."""

@@ -9,6 +9,9 @@ Copying is only a shortcut. It marks nothing as compared: the anti-entropy sessi
 missed, so it may give up a shard at any time. It does so at a page of which most keys are here already. Pages are small
 until one brings new keys, which makes it cheap to pass over shards that are complete, as after a restart. The positions
 in the unfinished ones are stored with their pages.
+
+While pages arrive, other nodes cannot compare the shards that are left. They would bring the same entries at several
+times the cost, and make a shard look complete.
 """
 
 from collections.abc import Callable, Collection
@@ -37,6 +40,8 @@ FIRST_PAGE_ROWS: Final = 32
 PAGES_IN_FLIGHT: Final = 3
 #: Merging an entry costs as much as storing this many new ones.
 MERGED: Final = 3
+#: A copy whose next page is this late has stalled, and keeps no other node from comparing.
+STALLED_S: Final = 1.0
 
 
 class Route(Protocol):
@@ -185,10 +190,16 @@ class Copying:
         """Whether a page is in flight, or one could be requested."""
         return self.is_waiting or any(self._source_of(shard, failed) for shard, failed in self._left.items())
 
+    @property
+    def coming(self) -> Collection[int]:
+        """The shards that are left, unless the copy has stalled."""
+        is_under_way = self.is_waiting or self._step.now.monotonic_s < self.due_at + STALLED_S
+        return self._left if is_under_way else ()
+
     def begin(self, shards: list[int]) -> None:
         """Copy these shards, if all nodes support it; unfinished ones first."""
         if self._cluster.features.bulk_pages:
-            # From the last one down: the exchanges that other nodes may begin go up.
+            # From the last one down: an exchange that another node has begun goes up.
             in_order = [shard for shard in shards if shard in self._after] + sorted(shards, reverse=True)
             self._left = {shard: [] for shard in in_order}
             self.keep(self._left)

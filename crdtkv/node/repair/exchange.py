@@ -12,7 +12,7 @@ here (`anti_entropy`), between data centers at a majority of the home replicas (
 """
 
 from abc import abstractmethod
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from heapq import heappop, heappush
@@ -130,15 +130,19 @@ class Channel(Protocol):
         ...
 
 
-def answer(channel: Channel, comparison: TreeComparison, node: str, request: Message) -> None:
+def answer(
+    channel: Channel, comparison: TreeComparison, node: str, request: Message, coming: Collection[int] = ()
+) -> None:
     """Answer a request of another node's exchange: with what differs, or when entries that it gives are stored.
+
+    The shards that are `coming` in a copy are left for a later exchange.
 
     Raises:
         CrdtkvError: the request is malformed, or no request of an exchange.
     """
     match request:
         case RootsRequest():
-            channel.send(node, comparison.roots_reply(request, channel.bounds.trees))
+            channel.send(node, comparison.roots_reply(request, channel.bounds.trees, coming))
         case LeafRequest():
             comparison.queue.add(partial(_answer_leaf, channel, comparison, node, request))
         case SegmentsRequest():

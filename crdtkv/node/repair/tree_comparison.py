@@ -6,12 +6,13 @@ entries that the requester lacks or holds in another version, and the keys that 
 entry is changed here.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from struct import pack, unpack
 from typing import Final, NamedTuple
 
 from crdtkv.causality.context import CausalContext
-from crdtkv.crdt.entry import parsed
+from crdtkv.crdt.entry import Entry, parsed
+from crdtkv.crdt.packing import COLLECTION_HEADS
 from crdtkv.errors import ProtocolError
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.logs.log_text import LineRate
@@ -269,12 +270,12 @@ class TreeComparison:
         if line is not None:
             step.effects.notes.append(line)
 
-    def roots_reply(self, request: RootsRequest, trees_max: int) -> RootsReply:
+    def roots_reply(self, request: RootsRequest, trees_max: int, coming: Collection[int]) -> RootsReply:
         """Return the leaves of up to `trees_max` trees that differ, and the shards that were not compared.
 
         None is compared while a request is in flight that began before the present change of the ring: it may still be
         acknowledged by the earlier replicas alone. Another data center counts a majority of those who answer for a
-        shard, so a node that is gaining it does not.
+        shard, so a node that is gaining it does not. Nor is a shard compared that is `coming` in a copy.
 
         Raises:
             ProtocolError: there is not one root per shard.
@@ -298,7 +299,7 @@ class TreeComparison:
                 left.append(shard)
                 continue
             is_withheld = self._is_local and shard - shards.partition_of(shard) in unfilled  # from a successor
-            tree = self.trees.tree(shard) if is_settled and not is_withheld else None
+            tree = self.trees.tree(shard) if is_settled and not is_withheld and shard not in coming else None
             if tree is None:
                 left.append(shard)
             elif tree.root_bytes != request.roots[number * DIGEST_BYTES : (number + 1) * DIGEST_BYTES]:
@@ -417,9 +418,11 @@ class TreeComparison:
 
     def _seen(self, storage_key: bytes, encoded: bytes) -> list[object]:
         """Return the context that goes with a large entry's digest, so that the other node can send the difference."""
-        entry = (
-            self._replica.entries.get(storage_key) if len(encoded) > self._replica.limits.whole_entry_bytes else None
-        )
+        if len(encoded) <= self._replica.limits.whole_entry_bytes:
+            return []
+        # Only a collection is worth a second read and a place in the cache, which keeps its decoded parts.
+        is_collection = encoded.startswith(COLLECTION_HEADS)
+        entry = self._replica.entries.get(storage_key) if is_collection else Entry.from_bytes(encoded)
         return [entry.context.to_wire()] if entry is not None else []
 
     def _lacking(self, storage_key: bytes, encoded: bytes, known: _Known | None) -> Item | None:

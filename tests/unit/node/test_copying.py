@@ -19,7 +19,7 @@ from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import DigestReply, GiveEntries, LeafRequest, PartitionRows, Refusal
+from crdtkv.wire.node_messages import DigestReply, GiveEntries, LeafRequest, PartitionRows, Refusal, RootsRequest
 from tests.unit.node.bulk_data import AP, AT, derived, merge_into, mixed, plain, written
 from tests.unit.node.several_nodes import Ring
 
@@ -131,6 +131,27 @@ def test_a_learner_copies_its_shards() -> None:
     assert ring.counted("learners_promoted") == 1
     assert ring.counted("entries_copied") == count_of(ring, emptied) == 200
     assert ring.counted("merkle_repaired") == 0
+
+
+def test_a_node_in_a_session_with_the_new_replica_brings_it_nothing_during_the_copy() -> None:
+    """As a node does that has dropped hints for it."""
+    ring = filled(plain(600), repair={"max_mib_per_s": 0.02})
+    former, new = move(ring)
+    run_until(ring, lambda: rows_copied(ring))
+    anti_entropy = ring.cores[former].parts.anti_entropy
+    anti_entropy.begin_full_comparison(new)
+    run_until(ring, lambda: not anti_entropy.full_comparisons)
+    assert ring.counted("entries_copied") == count_of(ring, new) == 600
+    assert sent(ring, GiveEntries) == []
+
+
+def test_a_copy_that_has_stalled_keeps_no_other_node_from_comparing() -> None:
+    ring, new, source, _ = stopped_in_the_copy()
+    ring.loses = lambda sender, _, message: sender == new and isinstance(message, ReadShard | RootsRequest)
+    anti_entropy = ring.cores[source].parts.anti_entropy
+    anti_entropy.begin_full_comparison(new)
+    run_until(ring, lambda: not anti_entropy.full_comparisons)
+    assert (count_of(ring, new), ring.cores[new].parts.anti_entropy.shards_to_copy) == (300, 1)
 
 
 def test_a_learner_that_has_its_entries_reads_one_small_page() -> None:

@@ -227,3 +227,15 @@ def test_a_large_entry_that_is_written_without_end_goes_to_other_data_centers_no
     assert len(cluster.published) == 2
     [[_, _, delta, _]] = decode_frame(cluster.published[1].payload).messages[-1].rows
     assert Entry.from_bytes(batch.rows[0][2]).merge(Entry.from_bytes(delta)).to_bytes() == all_equal(cluster, SET)
+
+
+def test_a_page_of_digests_has_the_contexts_of_large_values_without_loading_them(cluster: Cluster) -> None:
+    key = identity_of("default", "register", "document")
+    cluster.mutate("put", cbor.encode_value(bytes(4000)), key=key)
+    parts = cluster.cores[cluster.homes[0]].parts
+    parts.replica.entries.forget_cached()
+    digests, _, _ = parts.anti_entropy._comparison.digests(0, range(256), b"")
+    assert {storage_key: seen for storage_key, _, seen in digests} == {
+        storage_key_of(one): Entry.from_bytes(all_equal(cluster, one)).context.to_wire() for one in (key, BOARD, SET)
+    }
+    assert parts.replica.entries._cache.get(storage_key_of(key)) is None
