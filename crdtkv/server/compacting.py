@@ -56,10 +56,8 @@ class Compacting:
         self._store = store
         self._config = config
         self._between = between
-        self._saved = int.from_bytes(store.get(rows.DROPPED_BYTES) or b"", "big")
-        #: The core's `_counts` when the last pass began; negative for one of an earlier run.
-        self._freed_until = -self._saved
-        self._blobs_freed_until = 0
+        #: The size of the remnants that an unfinished pass has taken over; a restart forgets it.
+        self._taken_bytes = 0
         progress = store.get(rows.ERASURE)
         self._since_ms, self._last_blob = (0, 0) if progress is None else _PROGRESS.unpack(progress)
         self._is_new = progress is None
@@ -74,8 +72,9 @@ class Compacting:
     def snapshot(self, core: NodeCore) -> dict[str, Any]:
         """Return what awaits a pass. The bytes are an estimate, without overwrites that no compaction has met yet."""
         age_s, garbage_bytes = self._age_s(core), self._store.figures()["blob_garbage_bytes"]
+        dropped_bytes = self._taken_bytes + core.parts.replica.entries.remnants.size_bytes
         return {
-            "pending_bytes": 0 if age_s is None else max(self._dropped_bytes(core), garbage_bytes),
+            "pending_bytes": 0 if age_s is None else max(dropped_bytes, garbage_bytes),
             "oldest_age_s": age_s,
             "deadline_s": self._config.erase_within_s or None,
             "is_running": self._is_running,
@@ -109,13 +108,12 @@ class Compacting:
         began_s, self._is_running = time.monotonic(), True
         try:
             if may_resume and self._last_blob and not self.problem:
-                counts = await self.with_core(_counts)
                 await self._rewrite_blobs(self._last_blob)
             else:
-                counts = await self.with_core(self._begin)
+                await self.with_core(self._begin)
                 await self._rewrite_all()
             await self._wait_for_deletions()
-            self._freed_until, self._blobs_freed_until = counts
+            self._taken_bytes = 0
             await self.with_core(partial(self._note, 0, 0))
             self.problem = ""
         except (StorageError, OSError) as error:
@@ -144,59 +142,46 @@ class Compacting:
             await asyncio.sleep(LOOK_AGAIN_S)
 
     def _look(self, core: NodeCore) -> bool:
-        """Save the count of dropped bytes; return whether a pass is due."""
-        entries = core.parts.replica.entries
+        """Return whether a pass is due."""
+        entries, figures = core.parts.replica.entries, self._store.figures()
         if not self._excess_garbage():
             self._garbage_low_s = time.monotonic()
         if self._is_new:
             entries.remnants.are_new |= self._has_history  # earlier releases kept no record
             entries.remnants.save(core.parts.kernel.step.now.wall_ms)
             self._note(0, 0, core)
-        freeable_bytes, age_s = self._freeable_bytes(core), self._age_s(core)
-        if abs(freeable_bytes - self._saved) >= blob_policy.DROPPED_BYTES_MIN // 8:
-            self._note(self._since_ms, self._last_blob, core)
+        entries.remnants.limit(figures["blob_bytes"] + figures["memtable_bytes"])
+        age_s = self._age_s(core)
         if age_s is None:
             return False
         paused_s, pause_s = time.monotonic() - self._ended_s, PAUSE_FACTOR * self._took_s
         # A pass that has failed may have rewritten all tables, so only a full disk hurries the next one.
         if self.is_urgent(core) and not (self.problem and entries.has_disk_space):
             return paused_s >= (RETRY_S if self.problem else 0) + min(pause_s, PAUSE_S)
-        is_wanted = self._since_ms > 0 or blob_policy.should_compact(self._store.figures(), freeable_bytes)
+        freeable_bytes = entries.remnants.size_with(figures["blob_bytes"])  # a flush frees what died in the memtable
+        is_wanted = self._since_ms > 0 or blob_policy.should_compact(figures, freeable_bytes)
         return is_wanted and paused_s >= max(pause_s, PAUSE_S)
 
     def _excess_garbage(self) -> int:
         figures = self._store.figures()
         return max(0, figures["blob_garbage_bytes"] - int(blob_policy.START_AT * figures["blob_bytes"]))
 
-    def _dropped_bytes(self, core: NodeCore) -> int:
-        return core.parts.replica.entries.dropped_bytes - self._freed_until
-
-    def _freeable_bytes(self, core: NodeCore) -> int:
-        """Return the dropped bytes without the large values that cannot be in a blob file.
-
-        Those have died before a flush, or ordinary compactions have collected them, as in a flow of expiring keys.
-        """
-        large_bytes = core.parts.replica.entries.shrunk_blob_bytes - self._blobs_freed_until
-        return self._dropped_bytes(core) - max(0, large_bytes - self._store.figures()["blob_bytes"])
-
     def _age_s(self, core: NodeCore) -> float | None:
         since_ms = self._since_ms or core.parts.replica.entries.remnants.since_ms
         return max(0, core.parts.kernel.step.now.wall_ms - since_ms) / 1000 if since_ms else None
 
-    def _note(self, since_ms: int, last_blob: int, core: NodeCore) -> None:
+    def _note(self, since_ms: int, last_blob: int, _: NodeCore) -> None:
         self._since_ms, self._last_blob, self._is_new = since_ms, last_blob, False
-        self._saved = self._freeable_bytes(core)
         self._store.put(rows.ERASURE, _PROGRESS.pack(since_ms, last_blob))
-        self._store.put(rows.DROPPED_BYTES, self._saved.to_bytes(8, "big"))
 
-    def _begin(self, core: NodeCore) -> tuple[int, int]:
-        """Take over the remnants so far; return the `_counts` that include them."""
+    def _begin(self, core: NodeCore) -> None:
+        """Take over the remnants so far."""
         remnants = core.parts.replica.entries.remnants
         for row in self._store.scan_keys(*rows.DEAD_LETTER_RANGE, 1 << 20):
             self._store.delete(row)
         self._note(self._since_ms or remnants.since_ms or core.parts.kernel.step.now.wall_ms, 0, core)
+        self._taken_bytes += remnants.size_bytes
         remnants.clear()
-        return _counts(core)
 
     async def _rewrite_all(self) -> None:
         """Do the first three steps; several times, if the disk has no room to fold all patches at once."""
@@ -263,11 +248,6 @@ class Compacting:
                     await asyncio.wait([compaction])
             compaction.exception()
             raise
-
-
-def _counts(core: NodeCore) -> tuple[int, int]:
-    entries = core.parts.replica.entries
-    return entries.dropped_bytes, entries.shrunk_blob_bytes
 
 
 def _fold(start: bytes, core: NodeCore) -> tuple[bytes | None, int]:

@@ -90,8 +90,6 @@ class PatchingStore:
         self._known_bytes = 0
         self._known_bytes_max = known_bytes_max
         self.ahead = ReadAhead(ahead_bytes_max)
-        #: The size of all entries that were deleted since the start.
-        self.deleted_bytes = 0
         self.remnants = Remnants(store)
 
     def put_entry(self, storage_key: bytes, pieces: Sequence[bytes], size: int, was_large: bool) -> None:
@@ -180,7 +178,7 @@ class PatchingStore:
 
     def delete_unpatched(self, row: bytes, size: int) -> None:
         """Buffer the deletion of an entry of this size that is known to be no base row."""
-        self.deleted_bytes += size
+        self.remnants.size_bytes += size
         self.remnants.are_new = True
         if self.ahead.slots:
             self.ahead.written(row)
@@ -214,7 +212,7 @@ class PatchingStore:
         return entry
 
     def _delete(self, row: bytes, value: bytes) -> None:
-        self.deleted_bytes += len(value)
+        self.remnants.size_bytes += len(value)
         self.remnants.are_new = self.remnants.are_new or rows.may_hold_values(row)
         if value[:1] == MARK:
             storage_key = rows.storage_key_in(row)

@@ -65,6 +65,10 @@ def change_rows(path, changes):
         store.commit()
 
 
+def without_passes(monkeypatch):
+    monkeypatch.setattr(erasure.Erasure, "run", lambda _: asyncio.Event().wait())
+
+
 def with_free_bytes(monkeypatch, path, free):
     usage = shutil.disk_usage(path)._replace(free=free)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
@@ -149,16 +153,13 @@ async def test_the_store_of_an_earlier_release_is_taken_to_have_deleted_values(t
         await eventually(lambda: backlog(kv), lambda told: told["oldest_age_s"] is not None)
 
 
-async def test_many_deletes_free_their_space_also_across_a_restart(tmp_path):
+async def test_many_deletes_free_their_space_also_across_a_restart(tmp_path, monkeypatch):
     async with opened(tmp_path) as (_, kv):
         await put_all(kv, {str(number): secret(number, 400_000) for number in range(30)})
-    async with opened(tmp_path) as (cluster, kv):
-        await asyncio.gather(*(kv.delete(str(number)) for number in range(15)))
-        store = cluster.nodes["eu-1"].disk.store
-        await eventually(
-            lambda: asyncio.to_thread(store.read_many, [rows.DROPPED_BYTES]),
-            lambda saved: int.from_bytes(saved[0]) > 4.5 * MIB,
-        )
+    with monkeypatch.context() as patch:
+        without_passes(patch)
+        async with opened(tmp_path) as (_, kv):
+            await asyncio.gather(*(kv.delete(str(number)) for number in range(15)))
     async with opened(tmp_path) as (cluster, kv):
         await asyncio.gather(*(kv.delete(str(number)) for number in range(15, 27)))
         store = cluster.nodes["eu-1"].disk.store
@@ -167,7 +168,7 @@ async def test_many_deletes_free_their_space_also_across_a_restart(tmp_path):
 
 @pytest.mark.parametrize("is_flushed", [False, True])
 async def test_large_values_that_are_in_no_blob_file_make_no_pass_due(tmp_path, monkeypatch, is_flushed):
-    monkeypatch.setattr(erasure.Erasure, "run", lambda _: asyncio.Event().wait())
+    without_passes(monkeypatch)
     values = {str(number): secret(number, 400_000) for number in range(25)}
     async with opened(tmp_path) as (cluster, kv):
         node = cluster.nodes["eu-1"]
@@ -190,6 +191,22 @@ async def test_a_pass_without_room_says_so_and_a_restart_resumes_it(tmp_path, mo
     async with opened(tmp_path) as (_, kv):
         await worked_off(kv)
         assert holding(tmp_path, GONE) == []
+
+
+async def test_a_resumed_pass_leaves_later_deletes_to_the_next(tmp_path, monkeypatch):
+    async with opened(tmp_path) as (_, kv):
+        await put_all(kv, {"gone": GONE} | {str(number): secret(number, 400_000) for number in range(25)})
+    without_passes(monkeypatch)
+    async with opened(tmp_path, free_space_floor_mib=0) as (cluster, kv):
+        await kv.delete("gone")
+        with monkeypatch.context() as patch:
+            with_free_bytes(patch, tmp_path, 2 * MIB)
+            await cluster.nodes["eu-1"].disk._erasure.compacting.compact()
+        assert "no room to rewrite a blob file" in (await backlog(kv))["problem"]
+        await asyncio.gather(*(kv.delete(str(number)) for number in range(25)))
+    async with opened(tmp_path) as (cluster, kv):
+        assert await cluster.nodes["eu-1"].disk._erasure.compacting.compact_if_due()
+        assert (await backlog(kv))["pending_bytes"] > 8 * MIB
 
 
 async def test_patches_are_folded_in_several_turns_if_room_is_short(tmp_path, monkeypatch):

@@ -80,9 +80,6 @@ class StoredEntries:
         self.members = ExpiringMembers(kernel, store, self.expiring, tombstones)
         self.traced = TracedKeys(kernel, store, self.expiring)
         self.full = FullCollections(limits.entry_bytes_max)
-        self._shrunk_bytes = 0
-        #: The part of `dropped_bytes` that was in large values of keys that are still stored.
-        self.shrunk_blob_bytes = 0
         self.recent = RecentDeltas(kernel.step.budget.recent_bytes)
         self._cache = EntryCache(cache_mib * 1024 * 1024)
         self._forest = forest
@@ -101,11 +98,6 @@ class StoredEntries:
     def takes_removals(self) -> bool:
         """Whether the disk has space at least for removals."""
         return self.has_disk_space or self.reserve.left != SPENT
-
-    @property
-    def dropped_bytes(self) -> int:
-        """About how much space deletions have left unused since the start."""
-        return self._shrunk_bytes + self._store.deleted_bytes
 
     def is_cached(self, storage_key: bytes) -> bool:
         """Return whether what is stored under a key is known without reading the store."""
@@ -200,9 +192,9 @@ class StoredEntries:
         elif before.is_noted:
             self.tombstones.forget(storage_key)
         if entry.size < before.size and (expires_at == 0 or 2 * entry.size < before.size):
-            self._shrunk_bytes += before.size - entry.size
+            self.remnants.size_bytes += before.size - entry.size
             if before.size >= BLOB_BYTES_MIN:
-                self.shrunk_blob_bytes += before.size - entry.size
+                self.remnants.large_bytes += before.size - entry.size
         whole_bytes = self.limits.small_bytes(key.type_tag)
         if entry.size > whole_bytes or before.size > whole_bytes:
             self._put_large(key, entry, change, before.may_be_patched)

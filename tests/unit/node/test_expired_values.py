@@ -52,7 +52,7 @@ def test_all_replicas_drop_an_expired_value(cluster, key):
     (tombstone,) = {cluster.stored(name, key) for name in cluster.names}
     assert Entry.from_bytes(tombstone).is_tombstone
     for name, core in cluster.cores.items():
-        assert core.parts.replica.entries.dropped_bytes > 0.9 * len(VALUE)
+        assert core.parts.replica.entries.remnants.size_bytes > 0.9 * len(VALUE)
         assert not cluster.stores[name].scan(*rows.EXPIRY_RANGE, 1)
 
 
