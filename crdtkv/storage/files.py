@@ -19,7 +19,7 @@ from typing import IO, TextIO
 PRIVATE_DIRECTORY = 0o700
 PRIVATE_FILE = 0o600
 #: A large file is synced while it grows, because every other fsync on a disk waits for the bytes that one covers.
-SYNC_EVERY_BYTES = 4 * 1024 * 1024
+SYNC_EVERY_BYTES = 1024 * 1024
 
 
 def write_whole(path: Path, text: str) -> None:
