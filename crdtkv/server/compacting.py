@@ -5,7 +5,7 @@ RocksDB drops such a value only when a compaction happens to reach it. A *pass* 
 1. It deletes the dead letters, and folds the patches of large entries, whose base rows have the removed members.
 2. It flushes the log and rewrites the tables. Now RocksDB knows the garbage in each blob file.
 3. It rewrites the blob files up to the newest with garbage, in rounds that fit into the free space. A restart resumes
-   this step.
+   this step. A small store does it together with the second.
 4. It waits until the replaced files are gone.
 
 A pass is due when much was deleted, when the disk is full and anything was, and halfway to the erasure deadline.
@@ -192,7 +192,7 @@ class Compacting:
                 start, size = await self.with_core(partial(_fold, start))
                 room_bytes -= size
                 await asyncio.sleep(PAGE_PAUSE_S)
-            await self._round(0.0)
+            await self._round(blob_policy.share_with_tables(self._store.figures(), room_bytes))
             last_blob = max([file.number for file in self._store.blob_files() if file.garbage_bytes], default=0)
             if start is None:
                 await self.with_core(partial(self._note, self._since_ms, last_blob))

@@ -42,6 +42,14 @@ def should_compact(figures: Mapping[str, int], dropped_bytes: int) -> bool:
     return dropped_bytes >= max(DROPPED_BYTES_MIN, START_AT * stored_bytes)
 
 
+def share_with_tables(figures: Mapping[str, int], room_bytes: int) -> float:
+    """Return the share of the blob files to rewrite with the tables, before it is known which of them hold garbage.
+
+    In a small store that is all of them, because a round of their own would rewrite the tables a second time.
+    """
+    return 1.0 if figures["blob_bytes"] + figures["memtable_bytes"] <= min(room_bytes, AT_ONCE_BYTES_MAX) else 0.0
+
+
 def share_to_collect(files: Sequence[BlobFile], last: int, room_bytes: int) -> float:
     """Return the share of the files that the next round should rewrite: the oldest, and up to `last` those that fit.
 

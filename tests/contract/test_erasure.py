@@ -15,7 +15,7 @@ from crdtkv.inprocess.cluster import InProcessCluster
 from crdtkv.operations import erasure as command
 from crdtkv.server import erasure, set_aside
 from crdtkv.server.compacting import Compacting
-from crdtkv.storage import rows
+from crdtkv.storage import blob_policy, rows
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.space import Space
 from crdtkv.testing.base import config_of
@@ -74,8 +74,11 @@ def with_free_bytes(monkeypatch, path, free):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
 
 
+@pytest.mark.parametrize("is_small", [False, True])
 @pytest.mark.parametrize("is_flushed", [False, True])
-async def test_every_kind_of_removed_value_leaves_the_files(tmp_path, is_flushed):
+async def test_every_kind_of_removed_value_leaves_the_files(tmp_path, monkeypatch, is_flushed, is_small):
+    if not is_small:
+        monkeypatch.setattr(blob_policy, "AT_ONCE_BYTES_MAX", 0)
     sizes = {"small": 60, "blob": 1000, "overwritten": 1000, "patched": 90_000, "member": 60, "dropped": 60}
     gone = {name: secret(name, size) for name, size in sizes.items()}
     members = {secret(number, 60) for number in range(200)}
@@ -177,6 +180,19 @@ async def test_large_values_that_are_in_no_blob_file_make_no_pass_due(tmp_path, 
             node.disk.store.flush()
         await asyncio.gather(*map(kv.delete, values))
         assert await node.disk._erasure.compacting.compact_if_due() == is_flushed
+
+
+@pytest.mark.parametrize(("at_once_bytes_max", "shares"), [(256 * MIB, [1.0]), (0, [0.0, 1.0])])
+async def test_a_small_store_is_rewritten_in_one_round(tmp_path, monkeypatch, at_once_bytes_max, shares):
+    async with opened(tmp_path) as (_, kv):
+        await put_all(kv, {"gone": GONE, "kept": KEPT})
+    rounds, one_round = [], Compacting._round
+    monkeypatch.setattr(blob_policy, "AT_ONCE_BYTES_MAX", at_once_bytes_max)
+    monkeypatch.setattr(Compacting, "_round", lambda self, share: rounds.append(share) or one_round(self, share))
+    async with opened(tmp_path) as (_, kv):
+        await kv.delete("gone")
+        assert (await erase(kv), holding(tmp_path, GONE), await kv.get("kept")) == ([], [], KEPT)
+    assert rounds == shares
 
 
 async def test_a_pass_without_room_says_so_and_a_restart_resumes_it(tmp_path, monkeypatch):
