@@ -42,6 +42,7 @@ def value(size: int = VALUE_BYTES) -> list[bytes]:
 def fill(nodes: TimedNodes, keys: list[bytes], ttl_ms: int = 0) -> None:
     nodes.write(keys, "put", value, ttl_ms)
     nodes.store.compact(0)
+    nodes.run(2)  # until the nodes have noticed that their client is gone
 
 
 def rate_once_due(nodes: TimedNodes, counter: str, total: int) -> float:
