@@ -153,7 +153,7 @@ class AntiEntropy(Scheduled):
         """Return when the next work is due."""
         if self.queue.has_waiters:
             return self.queue.job.due_at_s
-        if self._is_exchanging or self._copying.is_waiting:
+        if self._is_exchanging or self._copying.is_waiting or self._awaits_trust:
             return self.builder.due_at
         return min(self.builder.due_at, max(self._exchange_at, self._copying.due_at, self._storing.due_at_s))
 
@@ -163,9 +163,7 @@ class AntiEntropy(Scheduled):
         self._follow_ring()
         self.builder.run_due()
         is_due = now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging
-        if is_due and not self._cluster.alive.isdisjoint(self._cluster.distrusted):
-            self._exchange_at = now_s + self._idle_s
-        elif is_due and self._has_turn() and not self._copy(now_s):
+        if is_due and not self._awaits_trust and self._has_turn() and not self._copy(now_s):
             self._begin_exchange(now_s)
         self.queue.end_step()
 
@@ -238,6 +236,11 @@ class AntiEntropy(Scheduled):
     def _idle_s(self) -> float:
         """The pause when nothing can be repaired now."""
         return min(self._config.interval_s, RETRY_S) if self._full_comparisons else self._config.interval_s
+
+    @property
+    def _awaits_trust(self) -> bool:
+        """Whether a node is alive whose disk may be an old copy. The end of that is an event."""
+        return bool(self._cluster.distrusted) and not self._cluster.alive.isdisjoint(self._cluster.distrusted)
 
     @property
     def _can_continue_session(self) -> bool:

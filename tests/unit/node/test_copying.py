@@ -12,6 +12,7 @@ from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
 from crdtkv.node.repair.copying import FIRST_PAGE_ROWS, Copying
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.ring.topology import FILLING
 from crdtkv.sim.monitors.derived_rows import mismatch
@@ -152,6 +153,20 @@ def test_a_copy_that_has_stalled_keeps_no_other_node_from_comparing() -> None:
     anti_entropy.begin_full_comparison(new)
     run_until(ring, lambda: not anti_entropy.full_comparisons)
     assert (count_of(ring, new), ring.cores[new].parts.anti_entropy.shards_to_copy) == (300, 1)
+
+
+@pytest.mark.interpreted
+def test_a_copy_waits_only_for_as_long_as_a_node_is_distrusted(monkeypatch: pytest.MonkeyPatch) -> None:
+    ring = filled(plain(300))
+    monkeypatch.setattr(OldCopy, "run_due", lambda _: None)
+    cluster = ring.cores[ring.fallback].parts.kernel.cluster
+    cluster.distrusted = frozenset(ring.homes[:1])
+    move(ring)
+    ring.run(0.25)
+    assert rows_copied(ring) == 0
+    cluster.distrusted = frozenset()
+    ring.run(0.25)
+    assert rows_copied(ring) > 0
 
 
 def test_a_learner_that_has_its_entries_reads_one_small_page() -> None:
