@@ -1,7 +1,7 @@
 """`Remnants`: since when the files of a store may hold values that it has deleted or replaced, and about how much.
 
 Both are written in the commits that make the changes. So no restart can extend the deadline for erasing the values, or
-hide the space that this would free (`server.compacting`).
+forget more than `SAVE_EVERY_BYTES` of their size (`server.compacting`).
 """
 
 from crdtkv.storage import rows
