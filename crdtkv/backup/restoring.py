@@ -89,10 +89,10 @@ def check_same_disks(before: Mapping[str, str], witnesses: Witnesses, statuses: 
 
 def _doubt_in(found: Compared, identity: bytes, saved: Entry, is_unchecked: Callable[[bytes], bool]) -> str:
     """Return the main reason why a key may be wrong after its restore; "" if there is none."""
-    is_merged, seen = identity not in found.kept, found.seen.get(identity, saved.context)
+    is_merged, seen = identity not in found.kept, found.seen.get(identity)
     if is_merged and identity in found.mixed:
         return found.mixed[identity]
-    if seen != saved.context and is_unchecked(identity) and seen.descends(saved.context):
+    if seen is not None and is_unchecked(identity) and seen != saved.context and seen.descends(saved.context):
         return "written during or after an interrupted restore of it"
     return MAY_BE_COPY if is_merged and identity in found.copied else ""
 
