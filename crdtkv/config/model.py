@@ -217,8 +217,8 @@ class RepairConfig(Section):
     rebuild_s: float = Field(default=10.0, gt=0)
     """Pause between two partitions of the scrub, which verifies Merkle trees and the key index against the disk."""
     scrub_mib_per_s: float = Field(default=4.0, gt=0)
-    """Rate limit for the data that the scrub reads. While it resizes a Merkle tree after a bulk load, `max_mib_per_s`
-    applies if that is higher."""
+    """Rate limit for the data that the scrub reads. While it enlarges a Merkle tree, `max_mib_per_s` applies if that
+    is higher."""
     max_mib_per_s: float = Field(default=64.0, gt=0)
     """Rate limit for the data that repair sends, that a new replica copies, and that a restore merges."""
     segment_entries: float = Field(default=16.0, gt=0)

@@ -9,14 +9,15 @@ segments; writes need not count anything. Rows of other shards count too, becaus
 
 In a tree that is far too shallow, each difference costs up to a whole leaf: 15 MB at 1 TB, where the scrub takes three
 days. So the first page of a copy or a restore has its partition built again at once, while it is nearly empty. Puts can
-outrun the scrub too; it reads a partition that has outgrown its tree at the higher rate of repair.
+outrun the scrub too. It reads a partition that has outgrown its tree at the higher rate of repair, hurries by as much
+as the tree is too small, and leaves room for more, so that a bulk load needs few passes.
 """
 
 from crdtkv.config.model import RepairConfig
 from crdtkv.merkle.forest import LEAVES, MerkleForest
 from crdtkv.merkle.segments import DEPTH_MAX, POSITIONS, position_of
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
+from crdtkv.node.kernel.pace import REPAIR_SHARE, SHARE, Job
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.storage import rows
@@ -37,8 +38,10 @@ ENTRY_BYTES = 4096
 SAMPLE_ROWS_MIN = 64
 #: The same for a copied page.
 COPIED_ROWS_MIN = 16
-#: A tree that lacks this many levels is far too shallow. One level may be an error of the estimate.
+#: A tree that lacks this many levels for a copied page is far too shallow. One level may be an error of the estimate.
 LEVELS_SHORT = 2
+#: The scrub resizes a tree for this many times its entries, and shrinks it only if it is too large for twice as many.
+ROOM = 4
 
 
 class TreeBuilder:
@@ -64,13 +67,13 @@ class TreeBuilder:
         self._pass_began_s = kernel.step.now.monotonic_s
         #: Whether the partition being scrubbed takes several steps; then a restart resumes after it.
         self._is_long = False
-        #: By how many levels its trees are growing; if by any, the next ones probably should, too.
-        self._added_levels = 0
+        #: Whether its trees are growing; then the next ones probably should, too.
+        self._is_growing = False
         #: The entries read so far of each partition being scanned, and those of the last whole one, weighted by size.
         self._read: dict[int, float] = {}
         self._last_entries: float | None = None
-        #: By partition whose scan has yet to begin: the depth for the entries that are on their way.
-        self._awaited: dict[int, int] = {}
+        #: By partition whose scan has yet to begin: the entries that are on their way.
+        self._awaited: dict[int, float] = {}
         self._building = Job(kernel.step.pace, BUILD_ROW_S, REPAIR_SHARE)
         self._scrubbing = Job(kernel.step.pace, SCRUB_ROW_S)
         self._scrubbing.rest(config.rebuild_s)
@@ -134,9 +137,9 @@ class TreeBuilder:
         if tree is None or len(page) < COPIED_ROWS_MIN or partition not in self._own or partition in self._to_build:
             return
         first, last = [position_of(row[0], self._shards.partitions) for row in (min(page), max(page))]
-        depth = self._depth_of(_weight_of(page) * POSITIONS / (last - first + 1))
-        if depth >= tree.segments.depth + LEVELS_SHORT:
-            self._awaited[partition] = depth
+        entries = _weight_of(page) * POSITIONS / (last - first + 1)
+        if self._depth_of(entries) >= tree.segments.depth + LEVELS_SHORT:
+            self._awaited[partition] = entries
             self._cursors.pop(partition, None)
             self._to_build.append(partition)
 
@@ -159,7 +162,7 @@ class TreeBuilder:
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])
         mib_per_s = self._config.scrub_mib_per_s
-        if self._added_levels >= LEVELS_SHORT:
+        if self._is_growing:
             mib_per_s = max(mib_per_s, self._config.max_mib_per_s)
         pause_s = size / (mib_per_s * 1024 * 1024)
         if partition in self._cursors:
@@ -169,7 +172,7 @@ class TreeBuilder:
         if self._is_long:  # small partitions are soon verified again, and an idle node should not write
             self._is_long = False
             self._store.put(rows.SCRUBBED, partition.to_bytes(8, "big"))
-        return pause_s if self._added_levels else max(pause_s, self._config.rebuild_s)
+        return pause_s if self._is_growing else max(pause_s, self._config.rebuild_s)
 
     def _build_some(self, partition: int, limit: int, patience: int, job: Job) -> list[tuple[bytes, bytes]]:
         """Scan the next piece of a partition; return the rows that were read."""
@@ -182,7 +185,8 @@ class TreeBuilder:
         end = None if is_end else page[-1][0]
         if cursor is None:
             self._read[partition] = 0.0
-            self._begin(partition, self._awaited.pop(partition, 0) or self._depth_for(page, end))
+            entries = self._awaited.pop(partition, 0) or self._entries_of(page, end)
+            self._begin(partition, entries, ROOM if job is self._scrubbing else 1)
         self._read[partition] += _weight_of(page)
         if end is not None:
             self._cursors[partition] = end
@@ -196,16 +200,14 @@ class TreeBuilder:
                 self._corrected(shard)
         return page
 
-    def _depth_for(self, page: list[tuple[bytes, bytes]], end: bytes | None) -> int | None:
-        """Return the depth for a partition whose first page this is, None if unknown; `end` is None for a whole one."""
+    def _entries_of(self, page: list[tuple[bytes, bytes]], end: bytes | None) -> float | None:
+        """Estimate the entries of a partition by its first page, None if unknown; `end` is None for a whole one."""
         entries = _weight_of(page)
-        if end is not None and entries < SAMPLE_ROWS_MIN:
-            if self._last_entries is None:
-                return None
-            entries = self._last_entries  # partitions are equally large
-        elif end is not None:
-            entries *= POSITIONS / (position_of(end, self._shards.partitions) + 1)
-        return self._depth_of(entries)
+        if end is None:
+            return entries
+        if entries < SAMPLE_ROWS_MIN:
+            return self._last_entries  # partitions are equally large
+        return entries * POSITIONS / (position_of(end, self._shards.partitions) + 1)
 
     def _depth_of(self, entries: float) -> int:
         wanted = entries / self._config.segment_entries
@@ -214,13 +216,17 @@ class TreeBuilder:
             depth += 1
         return depth
 
-    def _begin(self, partition: int, wanted: int | None) -> None:
-        self._added_levels = 0
+    def _begin(self, partition: int, entries: float | None, room: int) -> None:
+        """Begin the trees of a partition, each at its present depth if that suits so many entries."""
+        self._is_growing, self._scrubbing.hurry = False, 1.0
         for shard in self._own[partition]:
             before = self._forest.without_pending(shard)
-            depth = wanted if wanted is not None else before.segments.depth if before is not None else 0
-            if before is not None:
-                self._added_levels = max(self._added_levels, depth - before.segments.depth)
+            depth = present = before.segments.depth if before is not None else 0
+            if entries is not None and not self._depth_of(entries) <= present <= self._depth_of(2 * ROOM * entries):
+                depth = self._depth_of(room * entries)
+                if before is not None and depth > present:
+                    excess = entries / self._config.segment_entries / (LEAVES << present)
+                    self._is_growing, self._scrubbing.hurry = True, min(excess, REPAIR_SHARE / SHARE)
             self._forest.begin(shard, depth)
 
     def _corrected(self, shard: int) -> None:

@@ -112,7 +112,8 @@ def test_a_tree_grows_and_shrinks_with_its_partition_within_the_memory_bound():
     assert forest.tree(0).segments.depth == 0
     cluster.fill(numbered(b"k", 1500))
     cluster.run(3)
-    assert LEAVES << forest.tree(0).segments.depth == 2048
+    assert LEAVES << forest.tree(0).segments.depth == 8192, "room for four times the entries"
+    assert [LEAVES << resize(cluster.cores["eu-1"], entries) for entries in (0.2, 2, 4)] == [8192, 8192, 2048]
     assert LEAVES << resize(cluster.cores["eu-1"], 1e-9) == UNBUDGETED.segments
     assert resize(cluster.cores["eu-1"], 32) == 0
     cluster.handle("eu-1", Durable(0))
@@ -124,11 +125,25 @@ def test_the_scrub_hurries_after_a_bulk_load_until_the_trees_fit():
     cluster = Counted(repair=QUIET | {"rebuild_s": 0.25, "segment_entries": 0.5, "scrub_mib_per_s": 0.1})
     cluster.fill(numbered(b"k", 2400))
     cluster.run(3)
-    assert [cluster.parts.anti_entropy._forest.tree(shard).segments.depth for shard in range(4)] == [3] * 4
+    assert [cluster.parts.anti_entropy._forest.tree(shard).segments.depth for shard in range(4)] == [5] * 4
     cluster.reads.clear()
     cluster.run(10)
     assert 0 < cluster.reads[b"d"] < 1500, "about 100 rows a second, and a page"
     assert cluster.mismatch() == ""
+
+
+def test_beside_clients_the_scrub_takes_more_rows_the_further_a_tree_is_outgrown():
+    read = []
+    for segment_entries in (32, 10, 4):  # a leaf has 12 entries
+        cluster = Counted(partitions=1, repair=QUIET | {"segment_entries": segment_entries})
+        cluster.fill(numbered(b"k", 3072))
+        builder = cluster.parts.anti_entropy.builder
+        builder.build()
+        cluster.parts.kernel.step.pace.has_clients = True
+        cluster.reads.clear()
+        builder.build()
+        read.append(cluster.reads[b"d"])
+    assert read[0] < read[1] < 1.5 * read[0] < 2 * read[0] < read[2] < 3 * read[0], read
 
 
 def in_one_leaf(number):
@@ -179,8 +194,8 @@ def test_the_short_pages_of_a_slow_disk_size_a_tree_by_the_last_whole_scan():
     cluster.fill(numbered(b"k", 1500))
     core = cluster.cores["eu-1"]
     core.parts.gate._gauge.page_rows = lambda limit: 2
-    resize(core, 1)
-    assert [LEAVES << resize(core, entries) for entries in (1.4, 1.5)] == [2048, 1024]
+    resize(core, 100)
+    assert [LEAVES << resize(core, entries) for entries in (5.9, 5.8)] == [LEAVES, 2048]
 
 
 @pytest.mark.interpreted

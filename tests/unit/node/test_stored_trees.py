@@ -60,7 +60,7 @@ def filled(count=100, **sections):
 
 @pytest.mark.parametrize("count", [100, 2000])
 def test_a_start_after_a_crash_reads_no_entries_or_tombstone_notes(count):
-    cluster = filled(count, repair=QUIET | {"rebuild_s": 0.25, "segment_entries": 0.5})
+    cluster = filled(count, repair=QUIET | {"rebuild_s": 0.25, "segment_entries": 1.5})
     for key in numbered(b"expires", count // 10):
         cluster.mutate("put", b"\x01", key=HEAD + key, ttl_ms=3_600_000)
     cluster.run(4)
