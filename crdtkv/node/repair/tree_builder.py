@@ -157,6 +157,8 @@ class TreeBuilder:
         partition = min([at for at in self._own if at > self._scrubbed] or self._own)
         if partition <= self._scrubbed:
             self._scrubbed, self._pass_began_s = -1, self._step.now.monotonic_s
+        if partition not in self._cursors:  # first pages are of one size, or estimates would differ from pass to pass
+            self._scrubbing.hurry = 1.0
         page = self._build_some(partition, self._scrubbing.rows(BUILD_ROWS), 1, self._scrubbing)
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
@@ -218,7 +220,7 @@ class TreeBuilder:
 
     def _begin(self, partition: int, entries: float | None, room: int) -> None:
         """Begin the trees of a partition, each at its present depth if that suits so many entries."""
-        self._is_growing, self._scrubbing.hurry = False, 1.0
+        self._is_growing = False
         for shard in self._own[partition]:
             before = self._forest.without_pending(shard)
             depth = present = before.segments.depth if before is not None else 0

@@ -146,6 +146,15 @@ def test_beside_clients_the_scrub_takes_more_rows_the_further_a_tree_is_outgrown
     assert read[0] < read[1] < 1.5 * read[0] < 2 * read[0] < read[2] < 3 * read[0], read
 
 
+def test_a_tree_keeps_its_depth_although_its_first_entry_misleads_the_estimate():
+    cluster = Counted(partitions=1, repair=QUIET)
+    core, keys = cluster.cores["eu-1"], sorted(numbered(b"k", 3000), key=lambda key: storage_key_of(HEAD + key))
+    store(core, keys[:1], entry("v" * 450_000, 1))
+    cluster.fill(keys[1:])
+    core.parts.kernel.step.pace.has_clients = True
+    assert len({resize(core, 16) for _ in range(3)}) == 1
+
+
 def in_one_leaf(number):
     keys = (b"k%d" % suffix for suffix in count())
     found = islice((key for key in keys if leaf_of(storage_key_of(HEAD + key), 1) == 7), number)
