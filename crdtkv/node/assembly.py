@@ -371,7 +371,7 @@ def assemble(  # noqa: PLR0915
         quorum_calls=quorum_calls,
         digest_reads=digest_reads,
         replica_reads=ReplicaReads(kernel, local, store, entries, keys),
-        replica_writes=ReplicaWrites(kernel, replica, local, operations, attempts, keys),
+        replica_writes=ReplicaWrites(kernel, replica, local, operations, attempts, keys, forest),
         attempts=attempts,
         own_answers=own_answers,
         offers=offers,

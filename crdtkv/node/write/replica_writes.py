@@ -9,6 +9,7 @@ from typing import Final
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry, parsed
 from crdtkv.errors import CrdtkvError, InsufficientStorage, ProtocolError, StorageError
+from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.attempts.attempt_service import AttemptService
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.handoff.local_copy import LocalCopy
@@ -44,6 +45,7 @@ class ReplicaWrites:
         operations: Operations,
         attempts: AttemptService,
         keys: KeyCheck,
+        forest: MerkleForest,
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -52,6 +54,7 @@ class ReplicaWrites:
         self._operations = operations
         self._attempts = attempts
         self._keys = keys
+        self._forest = forest
         self._written: list[object] = []
 
     def write_replica(self, node: str, request: WriteReplica) -> None:
@@ -117,6 +120,8 @@ class ReplicaWrites:
             InsufficientStorage: some were not stored; the removals among them may have been.
         """
         refusal: InsufficientStorage | None = None
+        shard = -1
+        page: dict[bytes, bytes] = {}
         for identity, entry, base_digest, newest in rows_of(request.rows, _APPLY_TYPES):
             key = self._keys.from_peer(identity)
             if not self._is_home(key):
@@ -126,6 +131,10 @@ class ReplicaWrites:
                 self._replica.receive(key, entry, base_digest, newest)
             except InsufficientStorage as error:
                 refusal = error
+            if not page or key.shard == shard:
+                shard, page[key.storage_key] = key.shard, entry
+        if page:  # it may be a page of a restore, which shows how large the shard will be
+            self._forest.copied[shard] = [*page.items()]
         if refusal is not None:
             raise refusal
         self._written.append(request.id)

@@ -8,6 +8,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import DiskSpace, Received
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.bulk_messages import PAGE_ROWS, EntriesRestored, RestoreEntries
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.datacenter_messages import GeoWrite
@@ -108,3 +109,13 @@ def test_nothing_is_confirmed_that_full_disks_refuse(full: slice) -> None:
     for name in cluster.homes[full]:
         cluster.handle(name, DiskSpace(False, 99))
     assert isinstance(restore(cluster, rows_in(plain(2))), ErrorReply)
+
+
+def test_the_first_page_sizes_the_tree_of_every_replica() -> None:
+    cluster = Cluster(config(3, partitions=1, repair={"segment_entries": 0.1, "rebuild_s": 3600}))
+    entries = plain(600)
+    first = {identity: entries[identity] for identity in sorted(entries, key=storage_key_of)[:60]}
+    assert restore(cluster, rows_in(first)) == EntriesRestored(7, ["written"] * 60)
+    cluster.run(1)
+    trees = [core.parts.anti_entropy.builder._forest.tree(0) for core in cluster.cores.values()]
+    assert [tree.segments.depth for tree in trees] == [5] * 3
