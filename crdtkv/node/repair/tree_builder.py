@@ -9,8 +9,8 @@ segments; writes need not count anything. Rows of other shards count too, becaus
 
 In a tree that is far too shallow, each difference costs up to a whole leaf: 15 MB at 1 TB, where the scrub takes three
 days. So the first page of a copy or a restore has its partition built again at once, while it is nearly empty. Puts can
-outrun the scrub too. It reads a partition that has outgrown its tree at the higher rate of repair, hurries by as much
-as the tree is too small, and leaves room for more, so that a bulk load needs few passes.
+outrun the scrub too. It reads a partition that has outgrown its tree at the higher rate of repair, with a share of the
+thread that grows with the excess. The new tree has room for more entries, so that a bulk load needs few passes.
 """
 
 from crdtkv.config.model import RepairConfig
@@ -40,7 +40,7 @@ SAMPLE_ROWS_MIN = 64
 COPIED_ROWS_MIN = 16
 #: A tree that lacks this many levels for a copied page is far too shallow. One level may be an error of the estimate.
 LEVELS_SHORT = 2
-#: The scrub resizes a tree for this many times its entries, and shrinks it only if it is too large for twice as many.
+#: The scrub resizes a tree for this many times its entries. A tree with up to twice that room keeps its depth.
 ROOM = 4
 
 
