@@ -26,6 +26,7 @@ from crdtkv.node.enrollment.reboot import Reboot
 from crdtkv.node.enrollment.remote_witnesses import RemoteWitnesses
 from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
 from crdtkv.node.geo_replication.archive_feed import ArchiveFeed
+from crdtkv.node.geo_replication.inbox import Inbox
 from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
 from crdtkv.node.geo_replication.replication import ENVELOPE_BYTES, GeoReplication
 from crdtkv.node.geo_rpc.applying import Applier
@@ -175,6 +176,7 @@ class Parts:
     hot_keys: HotKeys
     traffic: BucketTraffic
     geo: GeoReplication
+    inbox: Inbox
     archive_feed: ArchiveFeed
     geo_anti_entropy: GeoAntiEntropy
     fence: CollectionFence
@@ -297,9 +299,8 @@ def assemble(  # noqa: PLR0915
     remote_service = RemoteService(kernel, bus, keys, applier, quorum_calls, calls_max)
     entry_bytes_max = config.limits.message_bytes - ENVELOPE_BYTES
     feed = ArchiveFeed(kernel, replica, outbox, marks, random, config.all_buckets)
-    geo = GeoReplication(
-        kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max, Preread(gate), feed
-    )
+    geo = GeoReplication(kernel, replica, outbox, fence, config.geo.batch_max, entry_bytes_max, Preread(gate), feed)
+    inbox = Inbox(kernel, replica, fence, store, keys, applier)
     geo_anti_entropy = GeoAntiEntropy(
         kernel, replica, store, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max, has_catalog
     )
@@ -402,6 +403,7 @@ def assemble(  # noqa: PLR0915
         hot_keys=HotKeys(kernel.step, keys),
         traffic=BucketTraffic(cluster),
         geo=geo,
+        inbox=inbox,
         archive_feed=feed,
         geo_anti_entropy=geo_anti_entropy,
         fence=fence,
@@ -423,6 +425,7 @@ def assemble(  # noqa: PLR0915
         watching=watching,
         scheduled=(
             clocks,
+            inbox,
             own_answers,
             offers,
             mutation_flow.adds,

@@ -61,8 +61,8 @@ class BusDispatch:
         match event:
             case Published(number, ok, reason):
                 self._parts.geo.published(number, ok, reason)
-            case StreamMessage(datacenter, handle, payload, sender):
-                self._parts.geo.received(datacenter, handle, payload, sender)
+            case StreamMessage():
+                self._parts.inbox.received(event)
             case BusMessage(payload, datacenter):
                 self._from_bus(payload, datacenter)
             case ConsumerIdle(datacenter, as_of):

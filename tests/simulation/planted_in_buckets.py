@@ -3,7 +3,7 @@
 from typing import Any
 
 from crdtkv.node import bus_dispatch
-from crdtkv.node.geo_replication import replication
+from crdtkv.node.geo_replication import inbox
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.ownership.bucket_changes import BucketChanges
 from crdtkv.node.ownership.bucket_follower import Purge
@@ -23,10 +23,7 @@ def purge_that_deletes_nothing() -> Any:
 def generations_of_other_datacenters_ignored() -> Any:
     """Entries from another data center are applied whether or not their bucket was dropped since."""
     return together(
-        *(
-            replaced(module, "outdated_in", lambda cluster, stamp, message: set())
-            for module in (replication, bus_dispatch)
-        )
+        *(replaced(module, "outdated_in", lambda cluster, stamp, message: set()) for module in (inbox, bus_dispatch))
     )
 
 
@@ -66,14 +63,14 @@ def outbox_unused_after_a_drop() -> Any:
 @needs("data centers", "drop", "no data loss")
 def stream_entries_skipped_after_a_drop() -> Any:
     """A node ignores the entries of a bucket that was created again, until they are sent a second time."""
-    outdated_in, seen = replication.outdated_in, set()
+    outdated_in, seen = inbox.outdated_in, set()
 
     def wrong(cluster: ClusterView, stamp: Any, message: Any) -> set[bytes]:
         is_new = (cluster, repr(message)) not in seen
         seen.add((cluster, repr(message)))
         return outdated_in(cluster, stamp, message) | (set(cluster.generations) if is_new else set())
 
-    return replaced(replication, "outdated_in", wrong)
+    return replaced(inbox, "outdated_in", wrong)
 
 
 @needs("collection", "drop", "data centers", "no data loss")

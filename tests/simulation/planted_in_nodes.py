@@ -6,6 +6,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.dispatch import Dispatch
 from crdtkv.node.enrollment.enrollment import Enrollment
+from crdtkv.node.geo_replication.inbox import Inbox
 from crdtkv.node.geo_replication.replication import GeoReplication
 from crdtkv.node.handoff.hint_delivery import HintDelivery
 from crdtkv.node.kernel.effects import AckStream, Effects, SendBus
@@ -142,11 +143,12 @@ def epoch_unchecked() -> Any:
 
 def stream_acked_before_applying() -> Any:
     """A message is acknowledged and confirmed when it arrives."""
-    received = GeoReplication.received
+    received = Inbox.received
 
-    def wrong(self: GeoReplication, datacenter: str, handle: int, payload: bytes, sender: str) -> None:
+    def wrong(self: Inbox, message: Any) -> None:
+        datacenter, handle, payload, _ = message
         effects = self._step.effects
-        received(self, datacenter, handle, payload, sender)
+        received(self, message)
         effects.held_acks = [ack for ack in effects.held_acks if ack.handle != handle]
         (batch,) = decode_frame(payload).messages
         assert isinstance(batch, GeoBatch)
@@ -156,8 +158,8 @@ def stream_acked_before_applying() -> Any:
         effects.held_acks.append(AckStream(handle, True))
 
     return together(
-        replaced(GeoReplication, "received", wrong),
-        replaced(GeoReplication, "_finish", lambda self, delivery: None),
+        replaced(Inbox, "received", wrong),
+        replaced(Inbox, "_finish", lambda self, delivery: None),
     )
 
 

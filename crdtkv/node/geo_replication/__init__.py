@@ -1,6 +1,7 @@
 """Replication to and from other data centers, over their streams.
 
-- `replication`: publishes outbox rows; applies and confirms messages of other data centers.
+- `replication`: publishes outbox rows.
+- `inbox`: applies and confirms messages of other data centers.
 - `pacing`: lets rows wait, so that large entries are sent less often, and batches grow under load.
 - `anti_entropy`: compares Merkle trees with other data centers, and exchanges what differs.
 - `filling`: copies pages into a data center that may lack entries, before it compares.

@@ -1,110 +1,45 @@
-"""`GeoReplication`: sends this node's outbox to other data centers, and applies their messages.
+"""`GeoReplication`: sends this node's outbox to other data centers.
 
-Sending: a batch of outbox rows, with the entries as they are now, goes to the stream when the stream is idle, or the
+A batch of outbox rows, with the entries as they are now, goes to the stream when the stream is idle, or the
 batch full; at most `BATCHES_IN_FLIGHT` wait for the stream. So rows queue up, and hot keys coalesce, while the stream
-or the machines on the way are busy (`pacing`). A batch leaves only when its entries are durable here. Receiving: when a
-majority has each entry of a message (`geo_rpc.applying`), it is acknowledged and its sender gets a confirmation.
-
-A message that cannot be decoded is counted, kept as a dead letter, and acknowledged, so that it does not block those
-behind it. This is safe: the sender keeps its rows until a confirmation, which never comes. A message that is older than
-a collection of tombstones is refused in the same way (`replica.fence`). A message for which full disks have no space is
-*declined*: it leaves the consumer too, so that the deletes behind it arrive, and only its applied rows are confirmed.
-The same holds for a delta whose basis is missing (`deltas`).
+or the machines on the way are busy (`pacing`). A batch leaves only when its entries are durable here. Its rows stay
+until the other data centers confirm them (`inbox`).
 """
 
 from collections.abc import Sequence
 from typing import Any, cast
 
 from crdtkv.encoding import cbor
-from crdtkv.errors import CrdtkvError, ProtocolError
-from crdtkv.ids import Actor, actor_name, node_of, parse_identity
+from crdtkv.errors import ProtocolError
+from crdtkv.ids import Actor, actor_name, parse_identity
 from crdtkv.logs.log_text import LineRate
 from crdtkv.node.geo_replication.archive_feed import LAGGING_S, ArchiveFeed
 from crdtkv.node.geo_replication.deltas import StreamDeltas
 from crdtkv.node.geo_replication.pacing import Gathering, Pacing
-from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
-from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
-from crdtkv.node.kernel.effects import AckStream, Publish, SendBus
+from crdtkv.node.kernel.effects import Publish
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.disk_gate import Preread
 from crdtkv.node.replica.fence import CollectionFence
-from crdtkv.node.replica.generations import outdated_in, stamps_for
+from crdtkv.node.replica.generations import stamps_for
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.recent_deltas import BYTES_MAX, Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import bucket_in, identity_in
-from crdtkv.storage import rows
-from crdtkv.storage.store import Store
-from crdtkv.wire.bucket_messages import Generations
-from crdtkv.wire.codec import decode_frame, encode_for_bus
+from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 from crdtkv.wire.flat_rows import rows_of
 from crdtkv.wire.messages import Message
-
-# One message from another data center, while it is being applied.
-#
-# A message carries many entries; those with the same home replicas here are written to them together. Only when a
-# majority has fsynced every entry, the message is acknowledged to the stream, and its rows are confirmed to the node
-# that sent them. If any write fails, the whole message is delivered again later: applying an entry twice changes
-# nothing.
-
-
-class Delivery:
-    """One stream message that is not applied yet, in several writes. `handle` is the host's number of the message."""
-
-    __slots__ = ("_failed", "_open", "actor", "datacenter", "declined_seqs", "handle", "node", "outbox_seqs", "wanted")
-
-    def __init__(
-        self, handle: int, datacenter: str, node: str, actor: str, outbox_seqs: list[int], writes: int
-    ) -> None:
-        self.handle = handle
-        self.datacenter = datacenter
-        self.node = node
-        self.actor = actor
-        self.outbox_seqs = outbox_seqs
-        self.declined_seqs: set[int] = set()
-        #: The declined deltas, as in `Confirm`.
-        self.wanted: list[object] = []
-        self._open = writes
-        self._failed = False
-
-    def applied(self) -> None:
-        """Count one write that a majority has made durable."""
-        self._open -= 1
-
-    def failed(self) -> None:
-        """Count one write that could not be made now."""
-        self._open -= 1
-        self._failed = True
-
-    def declined(self, outbox_seqs: list[int]) -> None:
-        """Count one write, of these rows, for which there is no space."""
-        self._open -= 1
-        self.declined_seqs.update(outbox_seqs)
-
-    @property
-    def is_finished(self) -> bool:
-        """Whether every write has ended."""
-        return self._open == 0
-
-    @property
-    def is_applied(self) -> bool:
-        """Whether every write was applied, except for the `declined_seqs`."""
-        return self._open == 0 and not self._failed
-
 
 BATCHES_IN_FLIGHT = 4
 BATCH_BYTES = 512 * 1024
 #: Space in a message for everything but its largest entry.
 ENVELOPE_BYTES = 64 * 1024
 RETRY_S = 1.0
-MAX_DEAD_LETTERS = 100
 
 
 class GeoReplication(Scheduled):
-    """The publisher and applier of one node."""
+    """The publisher of one node."""
 
     def __init__(
         self,
@@ -112,9 +47,6 @@ class GeoReplication(Scheduled):
         replica: Replica,
         outbox: Outbox,
         fence: CollectionFence,
-        store: Store,
-        keys: KeyCheck,
-        applier: Applier,
         batch_max: int,
         entry_bytes_max: int,
         preread: Preread,
@@ -127,9 +59,6 @@ class GeoReplication(Scheduled):
         self._replica = replica
         self._outbox = outbox
         self._fence = fence
-        self._store = store
-        self._keys = keys
-        self._applier = applier
         self._batch_max = batch_max
         self._entry_bytes_max = entry_bytes_max
         self._bus_is_up = False
@@ -138,7 +67,6 @@ class GeoReplication(Scheduled):
         self._publishes = 0
         self._in_flight: dict[int, list[int]] = {}
         self._not_before = 0.0
-        self._dead_letter_lines = LineRate()
         self._withheld_lines = LineRate()
         self.pacing = Pacing()
         self._gathering = Gathering()
@@ -356,121 +284,3 @@ class GeoReplication(Scheduled):
         if lost:
             self._step.stats.count("geo_republished_rows", lost)
             self._step.effects.notes.append(f"{lost} rows were lost on the way to {datacenter}: sending them again")
-
-    def received(self, datacenter: str, handle: int, payload: bytes, sender: str) -> None:
-        """Apply a message from another data center's stream; `sender` is the node whose subject it has."""
-        if self._cluster.is_quarantined or datacenter in self._cluster.strangers or not self._fence.applies(datacenter):
-            # It may be older than a collection or a drop that this node does not know.
-            self._step.effects.held_acks.append(AckStream(handle, False))
-            return
-        try:
-            batch, parsed = _parse(payload, self._keys, self._cluster, self._applier)
-            if sender not in ("", batch.node):
-                raise ProtocolError(f"node {sender!r} publishes for {batch.node!r}")
-        except CrdtkvError as error:
-            self._keep_dead_letter(payload, f"from {datacenter}: {error}")
-            self._step.effects.held_acks.append(AckStream(handle, True))
-            return
-        if self._fence.refuses(batch.fence):
-            self._step.stats.count("geo_messages_refused")
-            self._confirm(datacenter, batch.node, batch.actor, [])
-            self._step.effects.held_acks.append(AckStream(handle, True))
-            return
-        # Rows that this configuration does not place here are not confirmed, so the sender keeps and resends them.
-        held = [row for row in parsed if self._cluster.shares(row[1].key.shard, datacenter)]
-        if len(held) < len(parsed):
-            self._step.stats.count("geo_entries_of_other_placements", len(parsed) - len(held))
-            parsed = held
-        # Tombstones go separately, so that full disks can confirm them.
-        writes: dict[tuple[Replicas, bool], list[tuple[int, ArrivedEntry]]] = {}
-        alone: list[list[tuple[int, ArrivedEntry]]] = []
-        for row in parsed:
-            arrived = row[1]
-            if arrived.basis is None:
-                is_tombstone = not arrived.plain_at and arrived.entry.is_tombstone
-                writes.setdefault((self._cluster.homes(arrived.key.shard), is_tombstone), []).append(row)
-            else:
-                alone.append([row])
-        outbox_seqs = [outbox_seq for outbox_seq, _ in parsed]
-        delivery = Delivery(handle, datacenter, batch.node, batch.actor, outbox_seqs, len(writes) + len(alone))
-        self._finish(delivery)
-        for some in [*writes.values(), *alone]:
-            self._apply(delivery, some)
-
-    def _apply(self, delivery: Delivery, some: list[tuple[int, ArrivedEntry]]) -> None:
-        """Apply one delta of a message, or its entries that have the same home replicas."""
-        first_seq, first = some[0]
-        homes = self._cluster.homes(first.key.shard)
-
-        def applied() -> None:
-            delivery.applied()
-            self._finish(delivery)
-
-        def failed(_: CrdtkvError) -> None:
-            delivery.failed()
-            self._finish(delivery)
-
-        def declined() -> None:
-            if first.basis is not None:
-                delivery.wanted += [first_seq, first.key.storage_key]
-            delivery.declined([outbox_seq for outbox_seq, _ in some])
-            self._finish(delivery)
-
-        if first.basis is None:
-            self._applier.deliver(homes, [arrived for _, arrived in some], applied, failed, declined)
-        else:
-            self._applier.deliver_delta(homes, first, applied, failed, declined)
-
-    def _finish(self, delivery: Delivery) -> None:
-        if not delivery.is_finished:
-            return
-        is_declined = delivery.is_applied and bool(delivery.declined_seqs)
-        applied = [outbox_seq for outbox_seq in delivery.outbox_seqs if outbox_seq not in delivery.declined_seqs]
-        if delivery.is_applied and (applied or delivery.wanted or not is_declined):
-            self._confirm(delivery.datacenter, delivery.node, delivery.actor, applied, delivery.wanted or None)
-            self._step.stats.count("geo_applied_rows", len(applied))
-        ack = AckStream(delivery.handle, delivery.is_applied and not is_declined, is_declined)
-        self._step.effects.held_acks.append(ack)
-
-    def _confirm(
-        self, datacenter: str, node: str, actor: Actor, outbox_seqs: Sequence[int], wanted: list[object] | None = None
-    ) -> None:
-        confirm = Confirm(self._cluster.datacenter, actor, list(outbox_seqs), self._fence.number, wanted)
-        self._step.effects.held_bus.append(SendBus(datacenter, node, encode_for_bus(confirm)))
-
-    def _keep_dead_letter(self, payload: bytes, reason: str) -> None:
-        self._step.stats.count("dead_letters")
-        line = self._dead_letter_lines.admit(
-            f"a message cannot be decoded and is kept as a dead letter: {reason}", self._step.now.monotonic_s
-        )
-        if line is not None:
-            self._step.effects.notes.append(line)
-        kept = self._store.scan(*rows.DEAD_LETTER_RANGE, MAX_DEAD_LETTERS)
-        if len(kept) < MAX_DEAD_LETTERS:
-            self._store.put(rows.dead_letter_row(self._step.now.wall_ms * 1000 + len(kept)), payload)
-            self._replica.entries.remnants.are_new = True  # the next erasure deletes it
-
-
-def _parse(
-    payload: bytes, keys: KeyCheck, cluster: ClusterView, applier: Applier
-) -> tuple[GeoBatch, list[tuple[int, ArrivedEntry]]]:
-    """Return a batch and its rows, without those of another generation of their bucket."""
-    messages = decode_frame(payload).messages
-    stamp = messages[0] if messages and isinstance(messages[0], Generations) else None
-    messages = messages if stamp is None else messages[1:]
-    if len(messages) != 1 or not isinstance(messages[0], GeoBatch):
-        raise ProtocolError("a stream message is one batch of entries")
-    batch = messages[0]
-    if node_of(batch.actor) != batch.node:
-        raise ProtocolError(f"the actor {batch.actor!r} does not belong to node {batch.node!r}")
-    parsed: list[tuple[int, ArrivedEntry]] = []
-    for row in batch.rows:
-        match row:
-            case [int() as outbox_seq, bytes() as identity, bytes() as entry]:
-                parsed.append((outbox_seq, applier.checked(keys.from_peer(identity), entry)))
-            case [int() as outbox_seq, bytes() as identity, bytes() as entry, bytes() as basis]:
-                parsed.append((outbox_seq, applier.checked_delta(keys.from_peer(identity), entry, basis)))
-            case _:
-                raise ProtocolError("a row is [outbox_seq, identity, entry], or [outbox_seq, identity, delta, basis]")
-    outdated = outdated_in(cluster, stamp, batch)
-    return batch, [row for row in parsed if bucket_in(row[1].key.storage_key) not in outdated] if outdated else parsed

@@ -1,6 +1,6 @@
 """`Applier`: stores entries of another data center at a majority of their home replicas here.
 
-Entries arrive in messages of a stream (`geo_replication.replication`), in exchanges (`geo_replication.anti_entropy`)
+Entries arrive in messages of a stream (`geo_replication.inbox`), in exchanges (`geo_replication.anti_entropy`)
 and in writes that wait for this data center (`remote_service`). This node merges those of which it is a home replica,
 and sends the results to the other home replicas, all in one message. A plain value (`crdt.plain_values`) is stored and
 sent on as it is if its key is new here or it has seen the stored entry, so most values are not parsed at all.

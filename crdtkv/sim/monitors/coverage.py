@@ -129,6 +129,7 @@ REQUIRED: Mapping[str, str] = {
     "clusters_upgraded": "the cluster version was raised in one data center after the other",
     "refused_before_added": "a data center that was not added yet refused a write",
     "entries_paced": "a node waited before it sent a large entry to other data centers again",
+    "messages_sliced": "a node applied a message of another data center in several steps",
     "bucket_purged_events": "a node deleted the entries of a bucket that was dropped or moved away",
     "recreated_buckets_read": "a bucket that had the name of a dropped one ended with entries",
     "lww_fields_pruned": "a node pruned a deleted or expired lww field of a map",
@@ -152,10 +153,11 @@ class Coverage(WorldObserver):
         self.take(node.core)
 
     def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
-        """Count a step after which a key waits for its next transfer."""
+        """Count a step after which a key waits for its next transfer, or a message for its next slice."""
         assert node.core is not None
         parts = node.core.parts
         self.counts["entries_paced"] += bool(parts.outbox.queued) and parts.geo.pacing.next_end() is not None
+        self.counts["messages_sliced"] += parts.inbox.is_within_message
 
     def take(self, core: NodeCore) -> None:
         """Add the counters of a node."""

@@ -162,6 +162,8 @@ class SimWorld(Environment):
             expiring.entry_bytes_min = 0  # values are small
         if not self.plan.shape.whole_entry_bytes:  # all entries count as large
             node.core.parts.geo.pacing = Pacing(scale=256)
+        if self.plan.seed % 4 == 0:  # other events fall between the rows of a stream message
+            node.core.parts.inbox.slice_rows, node.core.parts.inbox.pause_s = 1, 0.01
         for other in self.neighbors(node):
             self.update_link(node, other)
         for endpoint in self._endpoints.values():
