@@ -3,10 +3,10 @@
 When a majority has each entry of a message (`geo_rpc.applying`), it is acknowledged and its sender gets a confirmation.
 If a write fails, the whole message is delivered again later: applying an entry twice changes nothing.
 
-After an outage, thousands of entries arrive at once. So a step applies one slice of them (`kernel.pace`), and requests
-run between the slices. There is no pause, because a stream must keep up with its writers, and the slices grow while
-messages wait. Each slice is checked as if it had only just arrived, so to the protocol the wait is a delay in the
-network.
+After an outage, thousands of entries arrive at once. So a step applies one slice of them (`kernel.pace`). Beside
+clients, a rest follows, in which the node also stores the slices of the other replicas. The inbox does not wait in line
+with other jobs, because that would delay every write. Each slice is checked as if it had only just arrived, so to the
+protocol the wait is a delay in the network.
 
 A message that cannot be decoded is counted, kept as a dead letter, and acknowledged, so that it does not block those
 behind it. This is safe: the sender keeps its rows until a confirmation, which never comes. A message that is older than
@@ -28,7 +28,7 @@ from crdtkv.node.kernel.effects import AckStream, SendBus
 from crdtkv.node.kernel.events import StreamMessage
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.kernel.pace import Job
+from crdtkv.node.kernel.pace import BYTE_S, SHARE, Job
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.generations import outdated_in
 from crdtkv.node.replica.replica import Replica
@@ -44,8 +44,9 @@ MAX_DEAD_LETTERS: Final = 100
 ROW_S: Final = 60e-6
 SLICE_ROWS: Final = 1024
 SLICE_BYTES: Final = 2 * 1024 * 1024
-#: The hurry grows by 1 for each `LATE_S` that the first message has waited.
-LATE_S: Final = 0.5
+#: The hurry doubles in each second that a message waits beyond this time, so the stream need not deliver it again.
+PATIENCE_S: Final = 2.5
+DOUBLINGS_MAX: Final = 8.0
 
 #: The number of a row in the sender's outbox, and its entry.
 Row = tuple[int, ArrivedEntry]
@@ -140,17 +141,21 @@ class Inbox(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when the next slice is due."""
-        return self._step.now.monotonic_s + self.pause_s if self._waiting else None
+        return self._job.rests_until_s if self._waiting else None
 
     def run_due(self) -> None:
-        """Use what is left of this step's slice; called at the end of every step."""
+        """Use what is left of this step's slice, and rest; called at the end of every step."""
         self._work()
+        if self._rows:
+            cost_s = self._rows * ROW_S + self._size * BYTE_S if self._step.pace.has_clients else 0.0
+            self._job.rest(max(cost_s / (SHARE * self._job.hurry), self.pause_s))
         self._rows = self._size = 0
 
     def _work(self) -> None:
-        while self._waiting:
+        now_s = self._step.now.monotonic_s
+        while self._waiting and now_s >= self._job.rests_until_s:
             message, arrived_s = self._waiting[0]
-            self._job.hurry = 1 + (self._step.now.monotonic_s - arrived_s) / LATE_S
+            self._job.hurry = 2.0 ** min(max(0.0, now_s - arrived_s - PATIENCE_S), DOUBLINGS_MAX)
             if self._rows >= self._job.rows(self.slice_rows) or self._size >= self._job.size(SLICE_BYTES):
                 return
             self._continue(message)

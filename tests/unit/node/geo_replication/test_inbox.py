@@ -2,7 +2,9 @@
 
 import pytest
 
-from crdtkv.node.geo_replication.inbox import LATE_S, SLICE_ROWS, Delivery
+from crdtkv.bus.home import ACK_WAIT_S
+from crdtkv.bus.remote import UNFINISHED_MAX
+from crdtkv.node.geo_replication.inbox import PATIENCE_S, SLICE_ROWS, Delivery
 from crdtkv.node.kernel.events import StreamMessage
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import GeoBatch
@@ -72,13 +74,11 @@ class Backlog(Receiving):
     def begin(self, rows):
         """Apply the first slice of a message at all replicas, and no other."""
         self.step("eu-1", message(1, rows))
-        self.parts.inbox.slice_rows = 0
         self.flow()
-        self.parts.inbox.slice_rows = SLICE_ROWS
 
     def finish(self):
         while self.parts.inbox.next_timer() is not None:
-            assert self.cores["eu-1"].next_timer() <= self.now_s
+            self.now_s = max(self.now_s, self.cores["eu-1"].next_timer())
             self.handle("eu-1")
         self.flow()
         return [(ack.handle, ack.applied) for ack in self.acknowledged]
@@ -96,6 +96,10 @@ def test_beside_clients_a_step_applies_a_slice_of_a_backlog(messages, count):
     first = cluster.held(rows)
     assert 10 <= first <= 50
     cluster.step("eu-1")
+    assert cluster.held(rows) == first
+    assert cluster.now_s + 0.005 < cluster.parts.inbox.next_timer() < cluster.now_s + 0.02
+    cluster.now_s += 0.02
+    cluster.step("eu-1")
     assert cluster.held(rows) == 2 * first
     assert cluster.finish() == [(handle, True) for handle in range(messages)]
     assert cluster.confirmed == [row[0] for row in rows]
@@ -109,19 +113,30 @@ def test_a_slice_has_few_large_entries():
     assert cluster.finish() == [(1, True)]
 
 
-def test_without_clients_slices_are_large():
+def test_without_clients_slices_are_large_and_follow_at_once():
     cluster, rows = Backlog(has_clients=False), rows_of(1, SLICE_ROWS + 1)
     cluster.step("eu-1", message(1, rows))
     assert cluster.held(rows) == SLICE_ROWS
+    assert cluster.parts.inbox.next_timer() <= cluster.now_s
 
 
 def test_slices_grow_while_a_message_waits():
     cluster, rows = Backlog(), rows_of(1, 500)
     cluster.step("eu-1", message(1, rows))
     first = cluster.held(rows)
-    cluster.now_s += 4 * LATE_S
+    cluster.now_s += PATIENCE_S + 3
     cluster.step("eu-1")
-    assert cluster.held(rows) >= 6 * first
+    assert cluster.held(rows) >= 8 * first
+
+
+@pytest.mark.interpreted
+def test_the_largest_backlog_is_read_before_the_stream_delivers_it_again():
+    cluster, rows = Backlog(), rows_of(1, 512)
+    began_s = cluster.now_s
+    cluster.parts.inbox._apply = lambda delivery, some: None
+    cluster.step("eu-1", *[message(handle, rows) for handle in range(UNFINISHED_MAX)])
+    cluster.finish()
+    assert PATIENCE_S < cluster.now_s - began_s < ACK_WAIT_S - 2
 
 
 def test_a_message_is_not_acknowledged_before_its_last_slice():
