@@ -29,6 +29,7 @@ from crdtkv.node.kernel.events import StreamMessage
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.kernel.pace import BYTE_S, SHARE, Job
+from crdtkv.node.replica.disk_gate import STALL_POLL_S
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.generations import outdated_in
 from crdtkv.node.replica.replica import Replica
@@ -154,6 +155,9 @@ class Inbox(Scheduled):
     def _work(self) -> None:
         now_s = self._step.now.monotonic_s
         while self._waiting and now_s >= self._job.rests_until_s:
+            if self._replica.entries.is_stalled:
+                self._job.rest(STALL_POLL_S)
+                return
             message, arrived_s = self._waiting[0]
             self._job.hurry = 2.0 ** min(max(0.0, now_s - arrived_s - PATIENCE_S), DOUBLINGS_MAX)
             if self._rows >= self._job.rows(self.slice_rows) or self._size >= self._job.size(SLICE_BYTES):

@@ -6,6 +6,7 @@ from crdtkv.bus.home import ACK_WAIT_S
 from crdtkv.bus.remote import UNFINISHED_MAX
 from crdtkv.node.geo_replication.inbox import PATIENCE_S, SLICE_ROWS, Delivery
 from crdtkv.node.kernel.events import StreamMessage
+from crdtkv.storage.gauge import NeverBlocks
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import GeoBatch
 from crdtkv.wire.node_messages import ReplicaWritten
@@ -137,6 +138,18 @@ def test_the_largest_backlog_is_read_before_the_stream_delivers_it_again():
     cluster.step("eu-1", *[message(handle, rows) for handle in range(UNFINISHED_MAX)])
     cluster.finish()
     assert PATIENCE_S < cluster.now_s - began_s < ACK_WAIT_S - 2
+
+
+@pytest.mark.interpreted
+def test_no_slice_is_written_to_a_stalled_store(monkeypatch):
+    cluster, rows = Backlog(), rows_of(1, 500)
+    cluster.begin(rows)
+    first = cluster.held(rows)
+    with monkeypatch.context() as patch:
+        patch.setattr(NeverBlocks, "is_stalled", lambda self: True)
+        cluster.run(1)
+        assert cluster.held(rows) == first
+    assert cluster.finish() == [(1, True)]
 
 
 def test_a_message_is_not_acknowledged_before_its_last_slice():
