@@ -103,12 +103,21 @@ async def operation_records(directory: Path, keys: int) -> Figures:
 
 
 async def scrub(directory: Path, keys: int) -> Figures:
-    """Use one partition: on a large node, the pauses between partitions hardly count."""
+    """Use one partition: on a large node, the pauses between partitions hardly count.
+
+    The first pass enlarges the tree, which lifts its rate limit, so the second is the one reported.
+    """
     with TimedNodes(directory, partitions=1) as nodes:
         fill(nodes, names(keys))
-        builder = nodes.core.parts.anti_entropy.builder
-        nodes.now_s = builder.due_at
-        return [("scrub", keys / nodes.seconds_until(lambda: not builder.unscrubbed[0], PATIENCE_S), "keys/s")]
+        _scrub_once(nodes)
+        return [("scrub", keys / _scrub_once(nodes), "keys/s")]
+
+
+def _scrub_once(nodes: TimedNodes) -> float:
+    """Run the next pass of the scrub, and return the time that it took."""
+    builder = nodes.core.parts.anti_entropy.builder
+    nodes.now_s = began_s = builder.due_at
+    return nodes.seconds_until(lambda: builder.due_at > began_s and not builder.unscrubbed[0], PATIENCE_S)
 
 
 async def leftover_search(directory: Path, keys: int) -> Figures:
