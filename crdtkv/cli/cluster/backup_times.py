@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Iterable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, time, timedelta
 from pathlib import Path
 from typing import Annotated
 
@@ -44,13 +44,13 @@ _MONTHS = re.compile(r"^[0-9. ]+M\b.* ago|(?i:[0-9] *m[0-9. ]+d)")
 #: What has one meaning. Python's parser also takes a digit as the separator, and any fraction as one of a second.
 _UNAMBIGUOUS = re.compile(
     r"""
-    \d{4} -? (\d\d -? \d\d | W\d\d (-?\d)?)
+    (?P<day> \d{4} -? (\d\d -? \d\d | W\d\d (-?\d)?))
     (?! (\+(0\d|1[0-4]) (:?(00|30|45))? | -(0[1-9]|1[0-2]):[03]0) $)  # a date with a time, or with an offset?
     (
         \D
         (?! \d\d - (?!00)\d\d $)  # 09-05
-        (\d\d :? \d\d :? \d\d ([.,:]?\d+)? | \d\d (:?\d\d)? ([.,]0+)?)  # not 14.45
-        \s? (Z | \+\d\d (:?[0-5]\d){0,2} | -(0\d|1[0-2]) (:?[03]0 (:?00)?)?)?  # not the range 14:00-14:05
+        (?P<clock> \d\d :? \d\d :? \d\d ([.,:]?\d+)? | \d\d (:?\d\d)? ([.,]0+)?)  # not 14.45
+        \s? (?P<offset> Z | \+\d\d (:?[0-5]\d){0,2} | -(0\d|1[0-2]) (:?[03]0 (:?00)?)?)?  # not the range 14:00-14:05
     )?
     """,
     re.VERBOSE,
@@ -74,7 +74,7 @@ def time_ms_of(text: str, option: str = "--at") -> int | None:
             is_ambiguous = bool(_MONTHS.search(text))
         else:
             iso = words.removesuffix(" utc").upper()
-            at = datetime.fromisoformat(iso)
+            at = _parse_iso(iso)
             is_ambiguous = not _UNAMBIGUOUS.fullmatch(iso) or (words.endswith(" utc") and bool(at.utcoffset()))
         is_time = at.year in _YEARS and not words.replace(".", "").isdigit()  # a Unix time can look like a date
     except (ValueError, OverflowError, OSError):
@@ -114,6 +114,20 @@ def noting_expiries(entries: Iterable[tuple[bytes, Entry]], made_at_s: float) ->
             count += 1
     if count and not cluster_time.is_known():
         _tell_of_clock(f"values of {count:,} keys are left out, because they have expired since the backup")
+
+
+def _parse_iso(iso: str) -> datetime:
+    """Parse a time, after rewriting the forms that only some versions of Python accept: 14.00, 14:00:00:5 and 24:00."""
+    parts = _UNAMBIGUOUS.fullmatch(iso)
+    if not parts or not parts["clock"]:
+        return datetime.fromisoformat(iso)
+    clock = re.sub(r"[.,]0+$", "", parts["clock"])
+    clock = re.sub(r"^(\d\d:\d\d:\d\d):", r"\1.", clock)
+    clock, days = re.subn(r"^24", "00", clock)
+    at = datetime.fromisoformat(f"{parts['day']}T{clock}{parts['offset'] or ''}")
+    if days and at.time() != time.min:
+        raise ValueError(iso)
+    return at + timedelta(days)
 
 
 def _tell_of_clock(what: str) -> None:

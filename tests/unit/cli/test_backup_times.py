@@ -20,6 +20,7 @@ AMBIGUOUS = (
 AT_14 = (
     "T14| 14.00|_14-00|-14:00|-1400|_140000|t14:00z| 14:00 Z|T14:00:00,0004|T14:00:00.000000001Z| 15:00:00 +0100"
     "|T15+01|T09-05:00| 09:00:00-05| 09:00-05|T10:30-03:30|T19:45+05:45| 14:00:00 +0000 UTC|+14:00:00|-09:00-05:00"
+    "|T14:00,0|T14:00:00:0004|T15:00:00.000 +01"
 )
 
 
@@ -34,6 +35,12 @@ def test_an_ambiguous_time_is_refused(text):
 @pytest.mark.parametrize("text", [*(DAY + one for one in AT_14.split("|")), "20260308T140000Z", "2026-W10-7T14:00"])
 def test_other_spellings_are_read(text):
     assert shown_time(time_ms_of(text)) == f"{DAY}T14:00:00.000Z"
+
+
+def test_the_end_of_a_day_is_the_start_of_the_next():
+    assert time_ms_of(f"{DAY}T24:00") == time_ms_of("2026-03-09")
+    with pytest.raises(InvalidRequest):
+        time_ms_of(f"{DAY}T24:01")
 
 
 @pytest.mark.parametrize("text", ["90m ago", "1H30M ago", "90M AGO", "90 Minutes ago", "1.5h ago"])
