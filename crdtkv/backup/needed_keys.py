@@ -16,7 +16,7 @@ from crdtkv.backup.scratch_rows import ScratchRows
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.traces import lasting_removals
+from crdtkv.crdt.traces import hides_writes
 from crdtkv.encoding import cbor
 from crdtkv.ring.token import storage_key_of
 
@@ -64,9 +64,7 @@ def is_over(entry: Entry, at: HybridTimestamp) -> bool:
     Such a merge can extend a cutoff, or take away the removal that hides a write.
     """
     end = entry.expires_at
-    if end is None or end > at or entry.cutoffs:
-        return False
-    return all(len(dots) == 1 for dots in lasting_removals(entry))
+    return end is not None and end <= at and not entry.cutoffs and not hides_writes(entry)
 
 
 def is_mostly_over(merged: ScratchRows, at: HybridTimestamp) -> bool:

@@ -94,6 +94,16 @@ def lasting_removals(entry: Entry) -> list[list[Dot]]:
     return found
 
 
+def hides_writes(entry: Entry) -> bool:
+    """Return whether an entry may hold a write that would show if the removal that wins against it were pruned."""
+    return any(
+        len(state.versions) > 1
+        if isinstance(state, LwwField)
+        else any(len({*marks.values()}) > 1 for marks in _marks_in(state))
+        for state in _leaves(entry.state)
+    )
+
+
 def _is_hidden_for_good(marks: Dotted[bool], entry: Entry, covered: CausalContext) -> bool:
     if all(marks.values()):
         return False

@@ -69,6 +69,13 @@ def test_a_key_is_not_over_while_a_merge_could_show_its_values_again():
     assert (is_over(hidden, NOW), is_over(removed, NOW)) == (False, True)
 
 
+def test_a_key_is_not_over_while_a_removal_that_expires_hides_a_write():
+    added = after(Entry.empty("rwset"), EU, 1, "add", b"\1", until=2000)
+    hidden = added.merge(after(Entry.empty("rwset"), US, 2, "remove", b"\1", until=3000))
+    assert hidden.expires_at == 0
+    assert not is_over(hidden, NOW)
+
+
 def test_an_ended_key_is_needed_if_the_backup_or_the_caller_has_it():
     saved, held = (identity_of("default", "register", name) for name in ("saved", "held"))
     with scratch_rows() as rows:
