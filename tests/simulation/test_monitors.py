@@ -125,6 +125,20 @@ def test_a_relayed_acknowledgment_need_not_wait_for_the_local_fsync():
         stage.step(sends={CLIENT: [reply]})
 
 
+def test_a_read_may_show_an_own_write_that_only_another_replica_has_synced():
+    stage = Stage()
+    written = act(EMPTY, (stage.node.core.parts.replica.actor, 1), "put", b"\x01")
+    write = WriteReplica(1, KEY, written.to_bytes(), 0, record=record(stage.node.core.parts.replica.actor, 1))
+    read = Received(CLIENT, 0, [GetRequest(2, [KEY], "ONE", 1000)])
+    answer = {CLIENT: [EntriesReply(2, [written.to_bytes()])]}
+    stage.step(sends={stage.homes[1]: [write]})
+    stage.store(written, at=stage.homes[1], sync=False)
+    with violates("durability"):
+        stage.step(read, sends=answer)
+    stage.nodes[stage.homes[1]].disk.sync()
+    stage.step(read, sends=answer)
+
+
 def test_a_request_repeated_under_the_current_epoch_may_be_served():
     stage = Stage()
     peer, epoch = stage.homes[1], stage.node.core.topology.epoch

@@ -104,8 +104,8 @@ class DurabilityMonitor(Monitor):
         self._pages: dict[_Asked, tuple[str, Topology]] = {}
         #: The requests for tentative writes.
         self._tentative: set[_Asked] = set()
-        #: The keys and actors of tentative writes, whose dots may be durable at other replicas first.
-        self._offered: set[tuple[bytes, str]] = set()
+        #: The keys and actors of writes that were sent before their fsync, and may be durable at other replicas first.
+        self._sent_early: set[tuple[bytes, str]] = set()
         #: In the same way as `_asked`: the keys of a digest read, with their digests.
         self._compared: dict[_Asked, list[tuple[bytes, bytes]]] = {}
         #: Of each node whose disk has lost data, by key: the entries that the other replicas held when it started.
@@ -147,7 +147,7 @@ class DurabilityMonitor(Monitor):
         }
         for peer, messages in effects.at_once.items():
             for message in expanded(messages):
-                self._note_offer(message)
+                self._note_early(message)
                 # Other replicas may form the quorum of a tentative write; `sent` counts the disks.
                 if not isinstance(message, MutateReply) or not (
                     (message.actor, message.counter) in passed_on
@@ -291,9 +291,10 @@ class DurabilityMonitor(Monitor):
                         assert isinstance(identity, bytes)
                         self._asked[*where, number] = self._request(node, topology, identity, message.level)
 
-    def _note_offer(self, message: Message) -> None:
-        if isinstance(message, WriteReplica) and (offer := offer_in(message.record)):
-            self._offered.add((message.identity, offer.record[32:].decode()))
+    def _note_early(self, message: Message) -> None:
+        if isinstance(message, WriteReplica) and message.record and type_in(message.identity) not in EXCLUSIVE:
+            offer = offer_in(message.record)
+            self._sent_early.add((message.identity, (offer.record if offer else message.record)[32:].decode()))
 
     def _leaves_at_once(self, node: NodeView, peer: Peer, message: Message) -> None:
         name = node.place.node
@@ -322,7 +323,7 @@ class DurabilityMonitor(Monitor):
         assert node.core is not None
         actor = node.core.parts.replica.actor
         dot = (actor, parse(entry).vector.get(actor, 0))
-        holders = [node, *self._world.neighbors(node)] if (key.identity, actor) in self._offered else [node]
+        holders = [node, *self._world.neighbors(node)] if (key.identity, actor) in self._sent_early else [node]
         if dot[1] and not any(self._homes.holds(at, key, lambda stored: has(stored, dot)) for at in holders):
             what = type(message).__name__
             violated("durability", f"{node.place.node} sends {dot} of {key} before its fsync: {what}")
