@@ -4,6 +4,7 @@ A retry fences all earlier attempts before it starts afresh. A fence is kept for
 the node runs, and is stored because the promise must survive a restart.
 
 The same table marks operations that are *in doubt*: this node offered them and will never learn the outcome.
+A fence before the first attempt marks a retry that is not tentative (`AttemptService.note_retry`).
 """
 
 from collections import deque

@@ -59,6 +59,14 @@ class AttemptService:
         if attempt.number:
             self._fences.fence(attempt.operation_id, attempt.number)
 
+    def note_retry(self, attempt: Attempt) -> None:
+        """Note that this node coordinates a retry, by a fence that refuses no tentative attempt."""
+        self._fences.fence(attempt.operation_id, 1)
+
+    def is_retried(self, attempt: Attempt) -> bool:
+        """Return whether this node has lately seen a retry of an operation."""
+        return not self._fences.is_empty and self._fences.refuses(attempt.operation_id, 0)
+
     def vouches(self, key: PlacedKey, attempt: Attempt) -> bool:
         """Return whether an operation of which this node has no record was not carried out through it."""
         return self._operations.vouches and not self._open.is_in_doubt(key.storage_key, attempt.operation_id)

@@ -236,6 +236,13 @@ class EarlierTries:
         if self._attempts.is_fenced(attempt):
             raise Overloaded("a retry has replaced this attempt, which was not applied")
 
+    def is_overtaken(self, attempt: Attempt) -> bool:
+        """Return whether another attempt has carried out the operation while this one waited at this node.
+
+        Their deadlines keep two attempts apart only if the monotonic clock runs, which it does not in a sleeping host.
+        """
+        return self._attempts.is_retried(attempt) and isinstance(self._operations.find(attempt.operation_id), Record)
+
     def note(self, attempt: Attempt, event: Event) -> bytes:
         """Store the record of an operation that is carried out now; return its bytes, b"" if it has no id."""
         if not attempt.id:
@@ -248,6 +255,8 @@ class EarlierTries:
         """Search an earlier try, here and then at the other nodes."""
         key, attempt = search.key, search.attempt
         self._step.stats.count("operations_retried")
+        if not attempt.number:
+            self._attempts.note_retry(attempt)
         own = self._operations.find(attempt.operation_id)
         if isinstance(own, Record) and _has(self._local, key, own):
             search.applied(own)

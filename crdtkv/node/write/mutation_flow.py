@@ -322,6 +322,9 @@ class MutationFlow:
         """Mint the dot, unless the client has given up this try by now."""
         if self._is_outdated(mutation) or self.turns.delays(mutation, self._resume):
             return
+        if self._earlier_tries.is_overtaken(mutation.attempt):
+            self._find(mutation)
+            return
         step, quorum, has_lost = self._step, mutation.quorum, False
         try:
             must_wait = self._offers.must_wait(mutation)

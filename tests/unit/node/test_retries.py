@@ -105,6 +105,30 @@ def test_a_retry_completes_what_only_one_replica_had_seen_before_the_coordinator
     assert cluster.count(level="LOCAL_ALL") == 1
 
 
+@pytest.mark.parametrize("level", ["LOCAL_QUORUM", "LINEARIZABLE"])
+@pytest.mark.parametrize("is_retry_first", [False, True])
+def test_two_attempts_that_reach_a_node_whose_clock_has_stood_still_are_one_write(level, is_retry_first):
+    """The deadline of the first attempt never passes, as if it had none."""
+    cluster = Retrying(nodes=1)
+    (node,), key = cluster.names, identity_of("default", "register", "k")
+    first = MutateRequest(1, key, "put", [b"\1"], None, 0, level, 2000, None, OPERATION)
+    retry = first._replace(id=2, tried=[node])
+    cluster.handle(node, Received(CLIENT, 0, [retry, first] if is_retry_first else [first, retry]))
+    assert [written(answer)[1] for answer in cluster.answers] == [1, 1]
+
+
+def test_a_retry_that_waits_for_a_read_is_not_made_after_the_first_attempt(cluster: Retrying) -> None:
+    key, node = identity_of("default", "register", "cart"), cluster.homes[0]
+    held = []
+    cluster.loses = lambda sender, _, message: isinstance(message, ReplicaEntry) and not held.append((sender, message))
+    for tried in ((), (node,)):
+        assert cluster.attempt(node, tried, "LINEARIZABLE", key=key, what=("put", b"\1")) is None
+    cluster.loses = lambda sender, receiver, message: False
+    for sender, message in held:
+        cluster.handle(node, Received(sender, cluster.topology.epoch, [message]))
+    assert [written(answer)[1] for answer in cluster.answers] == [1, 1]
+
+
 def test_a_retry_of_what_nobody_has_seen_is_carried_out(cluster: Retrying) -> None:
     first, second, _ = cluster.homes_of_hits
     assert written(cluster.attempt(second, tried=(first,)))[0].startswith(second)
