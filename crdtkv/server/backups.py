@@ -24,6 +24,7 @@ from typing import Any, TypeVar
 
 from crdtkv.errors import CrdtkvError, InvalidRequest, StorageError
 from crdtkv.ids import check_name
+from crdtkv.node.kernel.agreed_time import STARTING_S
 from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backup_uploads import ACTIONS, STAGED_MAX, Uploads
@@ -39,6 +40,7 @@ from crdtkv.wire.messages import Message
 ABOUT = "backup.json"
 STORE = "db"
 TIDY_EVERY_S = 300.0
+_POLL_S = 0.05
 
 T = TypeVar("T")
 
@@ -51,7 +53,10 @@ def made_at_s_in(about: dict[str, Any]) -> float:
 
 
 class Backups:
-    """The backups of one node. `correction_ms` returns what its agreed time adds to its clock."""
+    """The backups of one node.
+
+    `correction_ms` returns what its agreed time adds to its clock, and `awaits_time` whether that needs a witness yet.
+    """
 
     def __init__(
         self,
@@ -60,8 +65,10 @@ class Backups:
         owner: Owner,
         correction_ms: Callable[[], int] = int,
         has_clients: Callable[[], bool] = bool,
+        awaits_time: Callable[[], bool] = bool,
     ) -> None:
         self._correction_ms = correction_ms
+        self._awaits_time = awaits_time
         self._directory = data / "backups"
         self._store = store
         self._owner = owner
@@ -80,6 +87,8 @@ class Backups:
         """Carry out the request of a client that `is_connected` or not, while the loop goes on; return the answer."""
         if request.action == "stage":
             self._borrowers = dict([*(self._borrowers | {request.name: is_connected}).items()][-STAGED_MAX:])
+        if request.action in ("create", "stage"):
+            await self._wait_for_witness()
         try:
             if request.action in ACTIONS:
                 document = await self._in_turn(lambda: self._uploads.carry_out(request.action, request.name))
@@ -111,6 +120,16 @@ class Backups:
                     log.info("deleted the backup %s (storage.backup_max_age_s)", one["name"])
 
         await self._in_turn(delete)
+
+    async def _wait_for_witness(self) -> None:
+        """Let a wrong clock be overruled: a backup with too late a date would pass for newer than a horizon.
+
+        A node that no witness answers makes the backup all the same.
+        """
+        for _ in range(round(STARTING_S / _POLL_S)):
+            if not self._awaits_time():
+                return
+            await asyncio.sleep(_POLL_S)
 
     async def _in_turn(self, work: Callable[[], T]) -> T:
         async with self._one_at_a_time:

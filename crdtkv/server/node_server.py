@@ -186,6 +186,7 @@ class NodeServer:
             owner,
             lambda: self.core.parts.kernel.step.time.correction_ms,
             lambda: self.core.parts.kernel.step.pace.has_clients,
+            lambda: self.core.parts.kernel.step.time.is_pending,
         )
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)

@@ -18,12 +18,14 @@ from crdtkv.client.core.waiting import RestorePage
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
+from crdtkv.node.kernel.agreed_time import TOLERANCE_MS
+from crdtkv.node.kernel.step import Step
 from crdtkv.ring.token import bucket_in, identity_in, partition_at
 from crdtkv.sim.actors.client_host import ClientHost
 from crdtkv.sim.plan.bucket_changes import drops_in
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.generations import Key
-from crdtkv.sim.world.host import SimNode
+from crdtkv.sim.world.host import EPOCH_MS, SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import Stored, parse, violated
 from crdtkv.storage import rows
@@ -91,7 +93,7 @@ class Restorer:
 
     def _keep(self, node: SimNode, bucket: str, datacenter: str, page: list[Row]) -> None:
         """Keep what a real backup would restore: the keys that a replica shows at the time of the copy."""
-        if node.core is None:
+        if node.core is None or not self._can_date(node.core.parts.kernel.step):
             return
         cluster, made_ms = node.core.parts.kernel.cluster, node.core.parts.kernel.step.now.wall_ms
         shown = [
@@ -106,6 +108,11 @@ class Restorer:
             self._world.scheduler.after(
                 kept_s, partial(self._restore_unless_outdated, bucket, made_ms, datacenter, shown)
             )
+
+    def _can_date(self, step: Step) -> bool:
+        """Tell whether a node would back up now, and is not misled by a fast clock that no witness could overrule."""
+        is_fast = step.now.wall_ms > EPOCH_MS + 1000 * self._world.now + TOLERANCE_MS
+        return not step.time.is_pending and (step.time.is_confirmed or not is_fast)
 
     def _restore_unless_outdated(self, bucket: str, made_ms: int, datacenter: str, page: list[Row]) -> None:
         running = {node.place.datacenter for node in self._world.nodes.values() if node.core is not None}

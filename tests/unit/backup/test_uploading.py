@@ -249,6 +249,25 @@ async def test_a_node_refuses_names_outside_its_checkpoints(tmp_path: Path, acti
     assert (sorted(os.listdir(tmp_path)), os.listdir(tmp_path / "uploads")) == (["db", "uploads"], [])
 
 
+@pytest.mark.parametrize("is_heard", [True, False])
+async def test_a_node_dates_a_backup_after_it_has_waited_for_a_witness(tmp_path, is_heard, monkeypatch):
+    monkeypatch.setattr(time, "time", lambda: 7200)
+    monkeypatch.setattr("crdtkv.server.backups.STARTING_S", 0.2)
+    polls = []
+
+    def awaits_time():
+        polls.append(None)
+        return len(polls) < 3 or not is_heard
+
+    def correction_ms():
+        return -3_600_000 if is_heard and len(polls) >= 3 else 0
+
+    with closing(RocksStore(tmp_path / "db")) as store:
+        backups = Backups(tmp_path, store, Owner("main", "eu", "eu-1"), correction_ms, awaits_time=awaits_time)
+        await backups.answer(BackupRequest(1, "create", "night"))
+    assert [one["made_at_s"] for one in backups.all()] == [3600 if is_heard else 7200]
+
+
 def test_checkpoints_of_killed_commands_are_few_and_go_away(tmp_path: Path) -> None:
     def checkpoint(copy: Path) -> dict[str, Any]:
         copy.mkdir()
