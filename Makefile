@@ -11,13 +11,13 @@ TIMED_UNITS := tests/contract tests/unit $(PURE_UNITS:%=--ignore=%)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units check docs bench wheel sbom release lock night clean
+.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units test-oracle check docs bench wheel sbom release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
 
 # Tests start hundreds of processes, which must not each compile the package.
-test test-long test-timed test-pure test-long-timed test-long-pure night: export PYTHONDONTWRITEBYTECODE :=
+test test-long test-timed test-pure test-long-timed test-long-pure test-oracle night: export PYTHONDONTWRITEBYTECODE :=
 # Tests on sockets and processes often wait. The pure tests, which depend on no timing, use that time at the lowest priority.
 test: $(VENV)/.for-test            ## run the fast, deterministic tests, or pytest with PYTEST_ARGS
 ifdef PYTEST_ARGS
@@ -42,6 +42,10 @@ test-timed test-long-timed: $(VENV)/.for-test
 test-pure test-long-pure: $(VENV)/.for-test
 	output=$$(nice -n 19 $(PYTEST) --durations=10 -m '$(MARKED)' $(PURE_UNITS) $(PURE_TESTS) 2>&1); \
 	  status=$$?; printf '\n%s\n' "$$output"; exit $$status
+
+test-oracle: $(VENV)/.for-test
+	CRDTKV_NIGHT=1 $(PYTEST) tests/simulation/test_recovery.py; first=$$?; \
+	  $(BIN)/python -m tests.simulation.recovery --runs 300 && exit $$first
 
 check: $(VENV)/.for-dev            ## style, types, import rules
 	$(BIN)/ruff check .
@@ -81,13 +85,13 @@ lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
+# The first stages mostly wait for their clusters. The wheel and the oracle use that time at the lowest priority.
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: deep tests, planted bugs, fresh seeds
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
+	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes services containers compiled oracle' \
 	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
-	  '$(PYTEST) -n2 tests/simulation/test_recovery.py' '$(BIN)/python -m tests.simulation.recovery --runs 300' \
 	  '$(BIN)/python -m tests.simulation.gateway --runs 200' \
-	  $(foreach stage,models services upgrade long kubernetes benchmarks python314 lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)') \
-	  'env -u CRDTKV_NIGHT .ci/run tools containers compiled'
+	  $(foreach stage,models upgrade long benchmarks python314 lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node
