@@ -19,8 +19,6 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-import psutil
-
 import crdtkv
 from cluster.one_datacenter import config_of
 from crdtkv.autoscale.utilisation import measured
@@ -95,11 +93,9 @@ async def climb(cluster: LocalCluster, load: Load, options: argparse.Namespace, 
 
 
 async def run(load: Load, options: argparse.Namespace, cores: list[int], rows: list[Row]) -> None:
+    os.sched_setaffinity(0, cores[:1])  # the servers inherit this core
     with tempfile.TemporaryDirectory() as directory:
         async with LocalCluster(config_of(1, load.nodes), Path(directory)) as cluster:
-            for server in psutil.Process().children(recursive=True):
-                for thread in server.threads():
-                    os.sched_setaffinity(thread.id, cores[:1])
             os.sched_setaffinity(0, cores[-1:])
             await climb(cluster, load, options, rows)
     os.sched_setaffinity(0, cores)
