@@ -44,8 +44,10 @@ test-pure test-long-pure: $(VENV)/.for-test
 	  status=$$?; printf '\n%s\n' "$$output"; exit $$status
 
 test-oracle: $(VENV)/.for-test
-	CRDTKV_NIGHT=1 $(PYTEST) tests/simulation/test_recovery.py; first=$$?; \
-	  $(BIN)/python -m tests.simulation.recovery --runs 300 && exit $$first
+	export CRDTKV_NIGHT=1; status=0; \
+	  $(PYTEST) tests/simulation/test_recovery.py || status=1; \
+	  $(BIN)/python -m tests.simulation.recovery --runs 300 || status=1; \
+	  $(BIN)/python -m tests.simulation.gateway --runs 200 && exit $$status
 
 check: $(VENV)/.for-dev            ## style, types, import rules
 	$(BIN)/ruff check .
@@ -88,10 +90,9 @@ LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade
 # The first stages mostly wait for their clusters. The wheel and the oracle use that time at the lowest priority.
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: deep tests, planted bugs, fresh seeds
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
-	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes services containers compiled oracle' \
+	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes containers compiled benchmarks services oracle' \
 	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
-	  '$(BIN)/python -m tests.simulation.gateway --runs 200' \
-	  $(foreach stage,models upgrade long benchmarks python314 lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
+	  $(foreach stage,models upgrade long python314 lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node
