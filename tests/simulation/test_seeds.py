@@ -1,5 +1,6 @@
 """Whole simulated runs: all faults, healing, and all invariants."""
 
+import re
 from collections import Counter
 from dataclasses import replace
 
@@ -19,6 +20,17 @@ def test_every_invariant_holds_in_each_fault_class(seed, fault_class):
     """Any seed must pass. These are fixed only to keep the suite deterministic; `make night` draws fresh ones."""
     verdict = run_seed(seed, fault_class)
     assert verdict.failure is None, str(verdict)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault_class", ["", *CLASSES])
+def test_incidents_strike_only_nodes_that_exist(fault_class):
+    # `conditions` draws the size of its cluster a second time, after the nodes that share a host.
+    for seed in range(1000 if fault_class == "conditions" else 40):
+        plan = Plan.draw(seed, fault_class)
+        names = " ".join(f"{one.target} {one.other}" for one in plan.incidents)
+        numbers = [plan.shape.nodes_on_one_host, *map(int, re.findall(r"[a-z]-(\d+)", names))]
+        assert max(numbers) <= plan.shape.nodes, seed
 
 
 @pytest.mark.long

@@ -91,6 +91,7 @@ def contended(random: Random, shape: Shape) -> Shape:
     factor = random.choice((3, 3, 3, 3, 5, 2))
     nodes, datacenters = factor + random.choice((0, 0, 1, 2)), random.choice((1, 1, 1, 2))
     shape = replace(shape, datacenters=datacenters, nodes=nodes, replication_factor=factor, is_bucket_decided=True)
+    shape = replace(shape, nodes_on_one_host=min(shape.nodes_on_one_host, nodes))
     shape = replace(shape, partitions=random.choice((1, 1, 2)), users=random.randint(3, 6))
     return replace(shape, gossip_interval_s=random.choice((0.2, 0.5, 2.0)))
 
