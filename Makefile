@@ -45,7 +45,7 @@ test-pure test-long-pure: $(VENV)/.for-test
 
 test-oracle: $(VENV)/.for-test
 	export CRDTKV_NIGHT=1; status=0; \
-	  $(PYTEST) tests/simulation/test_recovery.py || status=1; \
+	  $(PYTEST) -n2 tests/simulation/test_recovery.py || status=1; \
 	  $(BIN)/python -m tests.simulation.recovery --runs 300 || status=1; \
 	  $(BIN)/python -m tests.simulation.gateway --runs 200 && exit $$status
 
