@@ -55,7 +55,8 @@ def made_at_s_in(about: dict[str, Any]) -> float:
 class Backups:
     """The backups of one node.
 
-    `correction_ms` returns what its agreed time adds to its clock, and `awaits_time` whether that needs a witness yet.
+    `correction_ms` returns what its agreed time adds to its clock. `awaits_time` tells whether the node still waits for
+    a witness to check its clock.
     """
 
     def __init__(
@@ -122,9 +123,9 @@ class Backups:
         await self._in_turn(delete)
 
     async def _wait_for_witness(self) -> None:
-        """Let a wrong clock be overruled: a backup with too late a date would pass for newer than a horizon.
+        """Wait until a witness has checked the clock, for at most `STARTING_S`; the backup is then made in any case.
 
-        A node that no witness answers makes the backup all the same.
+        If a backup's date is too late, a restore does not notice that tombstones were collected after it was made.
         """
         for _ in range(round(STARTING_S / _POLL_S)):
             if not self._awaits_time():

@@ -110,7 +110,7 @@ class Restorer:
             )
 
     def _can_date(self, step: Step) -> bool:
-        """Tell whether a node would back up now, and is not misled by a fast clock that no witness could overrule."""
+        """Tell whether a node can date a backup: it awaits no witness, and its time is confirmed or is not fast."""
         is_fast = step.now.wall_ms > EPOCH_MS + 1000 * self._world.now + TOLERANCE_MS
         return not step.time.is_pending and (step.time.is_confirmed or not is_fast)
 
