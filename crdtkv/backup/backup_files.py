@@ -19,7 +19,8 @@ from crdtkv.admin.node_status import NodeStatus
 from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.key_lives import Life, joined
-from crdtkv.backup.repository import LATEST
+from crdtkv.backup.latest_checkpoint import latest_of
+from crdtkv.backup.repository import LATEST, Skip
 from crdtkv.backup.scratch_rows import paged
 from crdtkv.config.buckets import in_force_over
 from crdtkv.config.model import BucketConfig
@@ -37,7 +38,7 @@ from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
 from crdtkv.safety_windows import SETTLE_MAX_S
-from crdtkv.server.backups import ABOUT, STORE, made_at_s_in
+from crdtkv.server.backups import ABOUT, STORE, UNREADABLE, made_at_s_in
 from crdtkv.server.open_files import files_for_each
 from crdtkv.storage import directory_lock, rows
 from crdtkv.storage.identity import FILE_NAME as IDENTITY_FILE
@@ -66,7 +67,8 @@ class NodeBackup:
             self.node, self.datacenter = str(self.about["node"]), str(self.about["datacenter"])
             self.name, self.cluster = str(self.about["name"]), str(self.about["cluster"])
             self.made_at_s = made_at_s_in(self.about)
-        except (OSError, ValueError, KeyError, TypeError) as error:
+            self.follows = dict(self.about["follows"]) if "follows" in self.about else None
+        except UNREADABLE as error:
             raise StorageError(f"{directory / ABOUT}: cannot be read: {error}") from None
         self.directory = directory
         #: How many entries were read.
@@ -361,25 +363,22 @@ class Backup(NamedTuple):
 
 
 def backup_in(
-    places: Iterable[Path], name: str | None = None, progress: Callable[[int], None] = lambda _: None
+    places: Iterable[Path],
+    name: str | None = None,
+    progress: Callable[[int], None] = lambda _: None,
+    skip: Skip = lambda _: None,
 ) -> Backup:
     """Open the backup in these directories, and below them; with `name`, only the one of that name, or `LATEST`.
+
+    `skip` is told of each damaged copy that `LATEST` passes over.
 
     Raises:
         ConfigError: a directory holds none, they differ in name or cluster, or a node occurs twice.
         StorageError: it cannot be read.
     """
-    nodes = []
-    for directory in chain.from_iterable(map(_copies_in, places)):
-        try:
-            node = EmbeddedStore(directory) if _is_embedded(directory) else NodeBackup(directory)
-        except StorageError:
-            if name in (None, directory.parent.name):
-                raise
-        else:
-            nodes.append(node)
+    nodes = list(_readable_copies(places, name, skip))
     if name == LATEST and nodes and all(node.name != name for node in nodes):
-        name = max(nodes, key=lambda node: node.made_at_s).name
+        name = latest_of(nodes)
     nodes = [node for node in nodes if name in (None, node.name)]
     if not nodes:
         raise ConfigError(f"these directories contain no backup named {name!r}")
@@ -395,6 +394,17 @@ def backup_in(
     for node in nodes:
         node.open(files_for_each(len(nodes)))
     return Backup(nodes, progress)
+
+
+def _readable_copies(places: Iterable[Path], name: str | None, skip: Skip) -> Iterator[NodeBackup]:
+    for directory in chain.from_iterable(map(_copies_in, places)):
+        try:
+            yield EmbeddedStore(directory) if _is_embedded(directory) else NodeBackup(directory)
+        except StorageError as error:
+            if name in (None, directory.parent.name):
+                raise
+            if name == LATEST:
+                skip(f"{error}: skipping this copy, which may belong to the latest backup")
 
 
 def _copies_in(place: Path) -> list[Path]:

@@ -3,6 +3,7 @@
 A copy shares files with the store by hard links, so it is made in a moment, and takes space only as the store replaces
 these files. `db` is the copy; `backup.json` beside it says whose it is, and is written last: a directory without it is
 unfinished. The path names the node, so that the copies of all nodes can be moved into one directory.
+Since release 0.6.0, its field `follows` lists the node's other copies, with their dates, because names can be reused.
 
 The copy has no identity. If an operator puts it in the place of a store, the node takes a new incarnation, whatever
 else is in its directory: under the old one it would issue dots a second time.
@@ -39,6 +40,8 @@ from crdtkv.wire.messages import Message
 
 ABOUT = "backup.json"
 STORE = "db"
+#: What reading a missing or damaged `ABOUT` raises.
+UNREADABLE = (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError)
 TIDY_EVERY_S = 300.0
 _POLL_S = 0.05
 
@@ -175,7 +178,7 @@ class Backups:
             try:
                 known = json.loads((place / ABOUT).read_text(encoding="utf-8"))
                 about |= {"made_at_s": made_at_s_in(known), "bytes": int(known["bytes"])}
-            except (OSError, ValueError, KeyError, TypeError):
+            except UNREADABLE:
                 about |= {"made_at_s": None, "bytes": None}
             found.append({**about, "directory": str(place.absolute())})
         return sorted(found, key=lambda one: (one["made_at_s"] or 0.0, one["name"]))
@@ -192,7 +195,8 @@ class Backups:
         place.mkdir(mode=PRIVATE_DIRECTORY, parents=True)
         try:
             about, _ = self._checkpoint(place / STORE)
-            write_whole(place / ABOUT, json.dumps({"name": name, **about}))
+            follows = {one["name"]: one["made_at_s"] for one in self.all() if one["made_at_s"] is not None}
+            write_whole(place / ABOUT, json.dumps({"name": name, "follows": follows, **about}))
             sync_directory(place.parent)
         except (OSError, CrdtkvError):
             shutil.rmtree(place, ignore_errors=True)

@@ -77,7 +77,7 @@ def opened(
 
     scanned = progress_lines(lambda count: f"scanning the backup: {count:,} keys")
     if at is None and not any(map(is_repository, places)):
-        with contextlib.closing(backup_in(map(Path, places), name, scanned)) as backup:
+        with contextlib.closing(backup_in(map(Path, places), name, scanned, complain)) as backup:
             if name == LATEST:
                 complain(f"the latest backup is {backup.nodes[0].name}")
             yield backup
