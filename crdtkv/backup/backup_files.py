@@ -20,7 +20,7 @@ from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.key_lives import Life, joined
 from crdtkv.backup.latest_checkpoint import latest_of
-from crdtkv.backup.repository import LATEST, Skip
+from crdtkv.backup.repository import LATEST
 from crdtkv.backup.scratch_rows import paged
 from crdtkv.config.buckets import in_force_over
 from crdtkv.config.model import BucketConfig
@@ -366,19 +366,19 @@ def backup_in(
     places: Iterable[Path],
     name: str | None = None,
     progress: Callable[[int], None] = lambda _: None,
-    skip: Skip = lambda _: None,
+    warn: Callable[[str], None] = lambda _: None,
 ) -> Backup:
     """Open the backup in these directories, and below them; with `name`, only the one of that name, or `LATEST`.
 
-    `skip` is told of each damaged copy that `LATEST` passes over.
+    `warn` is told if `LATEST` passes over a copy that is damaged, or that may be newer.
 
     Raises:
         ConfigError: a directory holds none, they differ in name or cluster, or a node occurs twice.
         StorageError: it cannot be read.
     """
-    nodes = list(_readable_copies(places, name, skip))
+    nodes = list(_readable_copies(places, name, warn))
     if name == LATEST and nodes and all(node.name != name for node in nodes):
-        name = latest_of(nodes)
+        name = latest_of(nodes, warn)
     nodes = [node for node in nodes if name in (None, node.name)]
     if not nodes:
         raise ConfigError(f"these directories contain no backup named {name!r}")
@@ -396,7 +396,7 @@ def backup_in(
     return Backup(nodes, progress)
 
 
-def _readable_copies(places: Iterable[Path], name: str | None, skip: Skip) -> Iterator[NodeBackup]:
+def _readable_copies(places: Iterable[Path], name: str | None, warn: Callable[[str], None]) -> Iterator[NodeBackup]:
     for directory in chain.from_iterable(map(_copies_in, places)):
         try:
             yield EmbeddedStore(directory) if _is_embedded(directory) else NodeBackup(directory)
@@ -404,7 +404,7 @@ def _readable_copies(places: Iterable[Path], name: str | None, skip: Skip) -> It
             if name in (None, directory.parent.name):
                 raise
             if name == LATEST:
-                skip(f"{error}: skipping this copy, which may belong to the latest backup")
+                warn(f"{error}: skipping this copy, which may belong to the latest backup")
 
 
 def _copies_in(place: Path) -> list[Path]:

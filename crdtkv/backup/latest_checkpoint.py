@@ -5,7 +5,7 @@ after it took part in the next. So a backup is ruled out if more nodes made anot
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from statistics import median_high, median_low
 from typing import Protocol
 
@@ -20,18 +20,32 @@ class Copy(Protocol):
     follows: dict[str, float] | None
 
 
-def latest_of(copies: Sequence[Copy]) -> str:
-    """Return the name of the newest backup. Dates decide among those that are not ruled out."""
-    dates = {(copy.name, copy.node): copy.made_at_s for copy in copies}
+def latest_of(copies: Sequence[Copy], warn: Callable[[str], None]) -> str:
+    """Return the name of the newest backup, and `warn` if a node disagrees. Dates decide where the order does not."""
     backups: dict[str, list[Copy]] = defaultdict(list)
-    votes: Counter[tuple[str, str]] = Counter()
     for copy in copies:
         backups[copy.name].append(copy)
-        for earlier, made_at_s in (copy.follows or {}).items():
-            if dates.get((earlier, copy.node)) == made_at_s:
-                votes[earlier, copy.name] += 1
+    votes = _votes_of(copies)
     ruled_out = {earlier for (earlier, later), count in votes.items() if count > votes[later, earlier]}
-    return max(sorted(backups), key=lambda name: (name not in ruled_out, _date_of(backups[name])))
+    latest = max(sorted(backups), key=lambda name: (name not in ruled_out, _date_of(backups[name])))
+    for other in sorted(later for earlier, later in votes if earlier == latest):
+        warn(f"some nodes made {other} after {latest}, so it may have newer data: to read it, pass --name {other}")
+    return latest
+
+
+def _votes_of(copies: Sequence[Copy]) -> Counter[tuple[str, str]]:
+    """Count the nodes that made two backups in an order, by the names of the earlier and the later one."""
+    dates = {(copy.name, copy.node): copy.made_at_s for copy in copies}
+    votes: Counter[tuple[str, str]] = Counter()
+    for copy in copies:
+        for name, followed_s in (copy.follows or {}).items():
+            made_at_s = dates.get((name, copy.node))
+            if made_at_s == followed_s:
+                votes[name, copy.name] += 1
+            elif made_at_s is not None and made_at_s > followed_s:
+                # The name was reused since. This outweighs the nodes that still have a copy from its first use.
+                votes[copy.name, name] += len(copies)
+    return votes
 
 
 def _date_of(copies: list[Copy]) -> float:

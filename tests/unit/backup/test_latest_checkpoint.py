@@ -30,8 +30,8 @@ def take_away(directory, name):
     (directory / "n1" / "backups" / name).rename(directory / f"copy-of-{name}")
 
 
-def latest_in(directory, skip=pytest.fail):
-    with closing(backup_in([directory], "latest", skip=skip)) as backup:
+def latest_in(directory, warn=pytest.fail):
+    with closing(backup_in([directory], "latest", warn=warn)) as backup:
         return backup.nodes[0].name
 
 
@@ -57,7 +57,9 @@ def test_a_copy_that_was_added_later_does_not_make_its_checkpoint_the_latest(tmp
     back_up(tmp_path, "older", dict.fromkeys(others, 1))
     back_up(tmp_path, "newer", dict.fromkeys([*others, "late"], 1.2))
     back_up(tmp_path, "older", {"late": 1.4})
-    assert latest_in(tmp_path) == "newer"
+    warnings = []
+    assert latest_in(tmp_path, warnings.append) == "newer"
+    assert warnings == ["some nodes made older after newer, so it may have newer data: to read it, pass --name older"]
 
 
 @pytest.mark.parametrize("names", list(permutations("abc")))
@@ -76,13 +78,18 @@ def test_a_wrong_date_does_not_pass_to_later_checkpoints(tmp_path):
     assert latest_in(tmp_path) == "newer"
 
 
-def test_a_reused_name_is_another_checkpoint(tmp_path):
-    back_up(tmp_path, "nightly", {"n1": 1})
-    back_up(tmp_path, "weekly", {"n1": 2})
-    take_away(tmp_path, "weekly")
+@pytest.mark.parametrize("is_taken_away", [False, True])
+@pytest.mark.parametrize("stale", [[], ["n2"], ["n2", "n3"]])
+def test_a_reused_name_is_a_new_checkpoint_even_if_other_nodes_keep_the_old_one(tmp_path, stale, is_taken_away):
+    back_up(tmp_path, "nightly", dict.fromkeys(["n1", *stale], 1))
+    back_up(tmp_path, "weekly", dict.fromkeys(["n1", *stale], 2))
+    if is_taken_away:
+        take_away(tmp_path, "weekly")
     shutil.rmtree(tmp_path / "n1" / "backups" / "nightly")
     back_up(tmp_path, "nightly", {"n1": 3})
-    assert latest_in(tmp_path) == "nightly"
+    warnings = []
+    assert latest_in(tmp_path, warnings.append) == "nightly"
+    assert len(warnings) == bool(stale)
 
 
 @pytest.mark.parametrize("damage", ["[]", "{", "[" * 200_000], ids=["a list", "cut short", "nested"])
