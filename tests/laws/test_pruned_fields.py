@@ -43,3 +43,13 @@ def test_replicas_converge_on_the_specified_value(kind: str, data: st.DataObject
             assert is_as_specified(entry, history, now)
     test_expiry.laws.check(history)
     test_merge_laws.laws.check(history)
+
+
+def test_a_write_that_replaces_the_last_value_and_expires_at_once_removes_the_cutoff():
+    history = History("map")
+    history.operate(0, ("update", (_NESTED, "put", b"\x03")), None)
+    history.operate(0, ("set_expiry", ()), None, ttl_ms=2)
+    history.operate(0, ("update", (_NESTED, "put", b"\x04")), None, ttl_ms=0)
+    assert not history.entries[-1].cutoffs
+    history.operate(0, ("update", (_TOP, "put", b"\x01")), None)
+    assert all(is_as_specified(entry, history) for entry in history.entries)
