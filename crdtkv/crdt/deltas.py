@@ -177,12 +177,13 @@ def _write_under_cutoff(stored: Timed, operation: Operation) -> Timed:
     if stored.state.type_tag in REPLACED_WHOLE:
         return delta
     before = stored.visible(operation.now)
+    if before.is_empty:
+        return _without_cutoffs(stored, delta)
     if operation.expires_at is not None and operation.expires_at <= operation.now:  # it may replace the last value
         after = stored.merge(delta).visible(operation.now)
     else:
         after = before.merge(stored.context, delta.state, delta.context)
-    lives = not before.is_empty and not after.is_empty
-    return _inheriting(stored, delta, operation.event.dot) if lives else _without_cutoffs(stored, delta)
+    return _without_cutoffs(stored, delta) if after.is_empty else _inheriting(stored, delta, operation.event.dot)
 
 
 def _keeping(stored: Timed, operation: Operation) -> Timed:
