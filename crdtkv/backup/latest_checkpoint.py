@@ -49,6 +49,10 @@ def _votes_of(copies: Sequence[Copy]) -> Counter[tuple[str, str]]:
 
 
 def _date_of(copies: list[Copy]) -> float:
-    """Return the median date. Of two, the later may be a late copy's, and the earlier that of an uncorrected clock."""
+    """Return the median of the copies' dates.
+
+    Of two middle dates, take the earlier, because a node may have added its copy late. For copies of older releases,
+    take the later, as those releases did, because a slow clock may have dated one.
+    """
     median = median_high if copies[0].follows is None else median_low
     return median(copy.made_at_s for copy in copies)
