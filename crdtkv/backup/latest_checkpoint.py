@@ -21,15 +21,21 @@ class Copy(Protocol):
 
 
 def latest_of(copies: Sequence[Copy], warn: Callable[[str], None]) -> str:
-    """Return the name of the newest backup, and `warn` if a node disagrees. Dates decide where the order does not."""
+    """Return the name of the newest backup, and `warn` of any that may be newer. Dates decide if the order does not."""
     backups: dict[str, list[Copy]] = defaultdict(list)
     for copy in copies:
         backups[copy.name].append(copy)
     votes = _votes_of(copies)
     ruled_out = {earlier for (earlier, later), count in votes.items() if count > votes[later, earlier]}
-    latest = max(sorted(backups), key=lambda name: (name not in ruled_out, _date_of(backups[name])))
-    for other in sorted(later for earlier, later in votes if earlier == latest):
-        warn(f"some nodes made {other} after {latest}, so it may have newer data: to read it, pass --name {other}")
+    candidates = sorted(backups.keys() - ruled_out or backups)
+    latest = max(candidates, key=lambda name: _date_of(backups[name]))
+    begun_s = min(copy.made_at_s for copy in backups[latest])
+    for other in sorted(backups.keys() - {latest}):
+        advice = f"so it may have newer data: to read it, pass --name {other}"
+        if votes[latest, other]:
+            warn(f"some nodes made {other} after {latest}, {advice}")
+        elif other in candidates and any(copy.made_at_s > begun_s for copy in backups[other]):
+            warn(f"a copy of {other} has a later date than one of {latest}, {advice}")
     return latest
 
 

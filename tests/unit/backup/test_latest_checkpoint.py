@@ -43,13 +43,31 @@ def latest_in(directory, warn=pytest.fail):
         pytest.param({"n1": 9, "n2": 1, "n3": 1}, {"n1": 2, "n2": 2, "n3": 2}, id="one clock was fast"),
         pytest.param({"n1": 9, "n2": 1}, {"n2": 2, "n3": 2}, id="the node with the fast clock is down"),
         pytest.param({"n1": 5, "n2": 5}, {"n1": 1, "n2": 6}, id="one clock is slow"),
-        pytest.param({"n1": 9, "n2": 1, "n3": 1}, {"n4": 2}, id="no node has both"),
     ],
 )
 def test_a_wrong_clock_does_not_make_an_older_checkpoint_the_latest(tmp_path, names, older, newer):
     back_up(tmp_path, names[0], older)
     back_up(tmp_path, names[1], newer)
     assert latest_in(tmp_path) == names[1]
+
+
+@pytest.mark.parametrize(
+    ("older", "newer", "chosen", "other"),
+    [
+        pytest.param({"n1": 9, "n2": 5, "n3": 5}, {"n4": 6}, "newer", "older", id="one clock was fast"),
+        pytest.param({"n1": 5}, {"n2": 1, "n3": 1, "n4": 6}, "older", "newer", id="most clocks are slow"),
+        pytest.param({"n1": 5}, {"n2": 1, "n3": 6}, "older", "newer", id="one of two clocks is slow"),
+    ],
+)
+def test_dates_that_disagree_are_reported_if_no_node_has_both_checkpoints(tmp_path, older, newer, chosen, other):
+    back_up(tmp_path, "older", older)
+    back_up(tmp_path, "newer", newer)
+    warnings = []
+    assert latest_in(tmp_path, warnings.append) == chosen
+    assert warnings == [
+        f"a copy of {other} has a later date than one of {chosen}, so it may have newer data: "
+        f"to read it, pass --name {other}"
+    ]
 
 
 @pytest.mark.parametrize("others", [["n1"], ["n1", "n2"]])
@@ -110,4 +128,6 @@ def test_checkpoints_of_earlier_releases_are_ordered_by_date_even_with_one_slow_
         about = json.loads(file.read_text())
         del about["follows"]
         file.write_text(json.dumps(about))
-    assert latest_in(tmp_path) == "newer"
+    warnings = []
+    assert latest_in(tmp_path, warnings.append) == "newer"
+    assert [warning.split()[-1] for warning in warnings] == ["older"]
