@@ -20,6 +20,7 @@ import shutil
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -52,7 +53,9 @@ log = logging.getLogger("crdtkv.node")
 
 def made_at_s_in(about: dict[str, Any]) -> float:
     """Return when a copy was made. In release 0.5.0, only its period was by the agreed time."""
-    return float(about["period_ms"][0] / 1000 if about.get("period_ms") else about["made_at_s"])
+    made_at_s = float(about["period_ms"][0] / 1000 if about.get("period_ms") else about["made_at_s"])
+    datetime.fromtimestamp(made_at_s, UTC)  # raises an `UNREADABLE` error for a number that is no date
+    return made_at_s
 
 
 class Backups:

@@ -64,10 +64,8 @@ def test_dates_that_disagree_are_reported_if_no_node_has_both_checkpoints(tmp_pa
     back_up(tmp_path, "newer", newer)
     warnings = []
     assert latest_in(tmp_path, warnings.append) == chosen
-    assert warnings == [
-        f"a copy of {other} has a later date than one of {chosen}, so it may have newer data: "
-        f"to read it, pass --name {other}"
-    ]
+    advice = f"so it may have newer data: to read it, pass --name {other}"
+    assert warnings == [f"a copy of {other} has a later date than one of {chosen}, {advice}"]
 
 
 @pytest.mark.parametrize("others", [["n1"], ["n1", "n2"]])
@@ -116,6 +114,17 @@ def test_a_damaged_copy_is_reported_and_does_not_stop_later_checkpoints(tmp_path
     file = tmp_path / "n1" / "backups" / "damaged" / "n1" / ABOUT
     file.write_text(damage)
     back_up(tmp_path, "intact", {"n1": 2})
+    warnings = []
+    assert latest_in(tmp_path, warnings.append) == "intact"
+    assert [warning.split(": ")[0] for warning in warnings] == [str(file)]
+
+
+@pytest.mark.parametrize("date", [float("inf"), float("nan"), 1e18])
+def test_a_copy_with_an_impossible_date_is_damaged(tmp_path, date):
+    back_up(tmp_path, "damaged", {"n1": 1})
+    back_up(tmp_path, "intact", {"n1": 2})
+    file = tmp_path / "n1" / "backups" / "damaged" / "n1" / ABOUT
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"made_at_s": date, "period_ms": [date, date]}))
     warnings = []
     assert latest_in(tmp_path, warnings.append) == "intact"
     assert [warning.split(": ")[0] for warning in warnings] == [str(file)]
