@@ -104,3 +104,26 @@ def test_a_plan_is_one_line_that_names_what_is_on() -> None:
     line = str(Plan.draw(8))
     assert "\n" not in line
     assert "calls in" in line
+
+
+def test_a_paused_node_takes_a_write_by_a_ring_that_is_several_steps_behind():
+    """It pauses while it is being filled. That change is aborted, and the next ends without it. The timing is exact."""
+    plan = script(
+        Incident(0, "slow_link", "eu-1", "eu-2", for_s=4, strength=2),
+        Incident(0, "slow_link", "eu-2", "eu-1", for_s=4, strength=2),
+        Incident(0.0262, "reweighed", "eu-2", strength=0.5244),
+        Incident(0.6174, "reweighed", "eu-1", strength=0.1205),
+        Incident(0.7565, "ring_aborted", "eu"),
+        Incident(1.1206, "reweighed", "eu-2", strength=0.6326),
+        Incident(2.6017, "pause", "eu-2", for_s=4.9199, strength=0.8255),
+        call(2.8468, "put", "v3", key="k3", client=1),
+        Incident(2.8604, "ring_aborted", "eu"),
+        nodes=2,
+        replication_factor=1,
+        partitions=8,
+        clients=3,
+        gossip_interval_s=0.5,
+        compare_interval_s=2.0,
+    )
+    verdict = run_plan(replace(plan, seed=1799158661468, seconds=4.0))
+    assert verdict.failure is None, str(verdict)

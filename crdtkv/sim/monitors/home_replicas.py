@@ -99,6 +99,12 @@ class HomeReplicas(Monitor):
         still = {one.datacenter for one in definition.holdings if one.role != NONE}
         return still.union(definition.placement.datacenters or names)
 
+    def is_home_by(self, topology: Topology, key: Key, node: str) -> bool:
+        """Tell whether a document makes a node a home replica of a key, or fills it as one."""
+        placement = _placement_of(self.holding(topology, key.bucket), HashRing(topology), ring_after(topology))
+        is_of_generation = emptied_by(topology, key.bucket).generation == key.generation
+        return is_of_generation and any(node in group for group in placement.groups(key))
+
     # By the newest documents of a data center.
 
     def of(self, datacenter: str, key: Key) -> Replicas:

@@ -170,10 +170,17 @@ class StepInvariants(Monitor):
                 violated("outbox", f"{node.place.node} wrote {key} {write.dot} without an outbox row")
 
     def _is_home(self, node: NodeView, key: Key) -> bool:
-        """Tell whether a node is a home replica, and knew its data center to hold the bucket in this step."""
+        """Tell whether a node is a home replica, and knew its data center to hold the bucket in this step.
+
+        A change of the ring does not wait for a node that has no part in it, so that node's document may be any number
+        of steps behind. It then goes by its own.
+        """
         known = [one for one in (stored_topology(node), topology_of(node)) if one is not None]
         is_here = any(self._homes.holding(topology, key.bucket).role != NONE for topology in known)
-        return is_here and node.place.node in self._homes.of(node.place.datacenter, key)
+        if is_here and node.place.node in self._homes.of(node.place.datacenter, key):
+            return True
+        in_use = topology_of(node)
+        return in_use is not None and self._homes.is_home_by(in_use, key, node.place.node)
 
     def _outbox_row_deleted(self, node: NodeView, batch: Batch, outbox_row: bytes) -> None:
         """Check the deletion of an outbox row: all other data centers must have the write of the row."""
