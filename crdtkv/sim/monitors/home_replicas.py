@@ -1,8 +1,8 @@
 """`HomeReplicas`: where a key belongs now, by the topology documents that the nodes have adopted, and who holds it.
 
-While a ring or a bucket changes (`ring.changes`, `ring.moves`), some nodes still use the document before the last step.
-So a quorum counts if it is one by either of the last two placements of the key's generation. A data center that does
-not hold the bucket has no home replicas.
+While a ring or a bucket changes (`ring.changes`, `ring.moves`), the nodes of a quorum may still use the document before
+the last step, so a quorum counts if it is one by either of the last two placements of the key's generation. A node that
+has no part in the change can be further behind. A data center that does not hold the bucket has no home replicas.
 
 An acknowledgment may arrive after its sender has purged the bucket. So a node counts as holding the entries that it has
 purged after a move (`collecting` checks that another data center has them), and anything of a generation that it knows
