@@ -13,6 +13,7 @@ from crdtkv.causality.seen import Seen
 from crdtkv.causality.version_vector import VersionVector
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
+from crdtkv.ids import identity_of
 
 A, B = "eu-1.00000000000000aa", "us-1.00000000000000bb"
 KEY = b"default\0register\0k"
@@ -41,9 +42,18 @@ def test_only_what_was_acknowledged_must_be_there_not_what_came_before_it() -> N
     assert seen.is_in(KEY, CausalContext(VersionVector(), [Dot(A, 3)]))
 
 
+#: A token also has rows for a generation and for the cluster. The keys include look-alikes of both.
+IDENTITIES = st.builds(
+    identity_of,
+    st.sampled_from(["default", "0"]),
+    st.sampled_from(["register", "a"]),
+    st.binary(min_size=1, max_size=20) | st.sampled_from([b"0", b"\x000", b"b\0\x000"]),
+)
+
+
 @given(
     st.dictionaries(
-        st.binary(min_size=1, max_size=20),
+        IDENTITIES,
         st.lists(st.tuples(st.sampled_from([A, B]), st.integers(1, 9)), min_size=1, max_size=5),
         max_size=5,
     ),
