@@ -88,10 +88,10 @@ LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
 # The first stages mostly wait for their clusters. The wheel and the oracle use that time at the lowest priority.
-night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: deep tests, planted bugs, fresh seeds
+night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: fresh seeds, planted bugs, deep tests
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
+	  'env -u CRDTKV_NIGHT .ci/run tools' $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
 	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes containers compiled benchmarks services oracle' \
-	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
 	  $(foreach stage,models upgrade long python314 lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
 # Each set of requirements includes the smaller ones.

@@ -1,4 +1,4 @@
-"""The nightly pass: search for every planted bug, simulate fresh seeds, and run the given commands.
+"""The nightly pass: simulate fresh seeds, search for every planted bug, and run the given commands.
 
 An invocation continues the pass of the one before, and starts nothing after its time budget. The exit status is 0 if
 the pass is complete, and 3 if work remains. It is 1 if a command or a run without a planted bug fails, a planted bug is
@@ -176,10 +176,11 @@ def main():
     print(f"First seed: {progress.first_seed}; budget: {minutes:g} min; processes: {jobs}", flush=True)
     deadline = time.monotonic() + minutes * 60
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn")) as pool:
+        # Fresh seeds come first: they fail most often, and a fix begins a new pass.
         for stage in (
-            run_commands(progress, commands, deadline),
-            search_all(progress, names, deadline, pool.map),
             simulate(progress, runs, jobs, deadline, pool.map),
+            search_all(progress, names, deadline, pool.map),
+            run_commands(progress, commands, deadline),
         ):
             for _ in stage:
                 progress.is_finished = is_finished(progress, names, runs, commands)
