@@ -88,6 +88,12 @@ def test_most_lives_of_a_class_have_its_kinds_of_faults(fault_class: str) -> Non
         assert all(plan.loses_data for plan in plans)
 
 
+@pytest.mark.long
+def test_a_few_rollbacks_suffice_to_discard_old_entries():
+    """A nightly pass requires this path, and `mixed` alone reaches it too rarely."""
+    assert any(run_seed(seed, "rollbacks").coverage.counts["old_entries_discarded"] for seed in range(5))
+
+
 def test_every_class_has_its_turn_as_often_as_its_weight_says() -> None:
     weights = {"": AT_LARGE.weight, **{name: focus.weight for name, focus in CLASSES.items()}}
     turns = Counter(class_in_turn(seed) for seed in range(1000, 1000 + sum(weights.values())))

@@ -299,7 +299,8 @@ CLASSES: dict[str, FaultClass] = {
         is_watched=True,
         workload=narrow_workloads.keys_written_once,
     ),
-    "departures": _mixed("mixed: a node that leaves, is lost or replaced", 1, switches.DEPARTURES, settings.four_nodes),
+    "departures": _mixed("mixed: a node that leaves, is lost or replaced", 2, switches.DEPARTURES, settings.four_nodes),
+    "rollbacks": _mixed("mixed: a data center that goes back to before a collection", 1, switches.ROLLBACKS),
 }
 #: The name for all classes in turn, with runs at large among them.
 EACH = "each"

@@ -72,6 +72,7 @@ _COMMON: Odds = {"weather": 0.8, "processes": 0.9, "links": 0.8, "disk loss": 0.
 CONDITIONS: Odds = {**_COMMON, "conditional": 1, "modify": 1, "plain": 0.2, "guards": 0.2, "races": 1, "ring": 0.7}
 DUELS: Odds = {"conditional": 1, "modify": 0.5, "races": 1, "cancels": 0.5, "weather": 0.3}
 DEPARTURES: Odds = {"node removed": 1, "growing": 1, "conditional": 0.5, "processes": 0.5, "disk loss": 0.2}
+ROLLBACKS: Odds = {ROLLBACK: 1, "collection": 1, "growing": 0.6, "types": 0.5, "conditional": 0.5, "ttl": 0.4}
 BUCKETS: Odds = {**_COMMON, "growing": 1, "drop": 0.6, "move": 0.6, "factor": 0.4, "nats": 0.6, "disk errors": 0.3}
 
 
