@@ -71,10 +71,13 @@ wheel: $(VENV)/.for-dev sbom       ## build sdist and wheel into dist/, compiled
 	  else echo 'there is no C compiler ($(CC)): this wheel is of pure Python'; fi; \
 	  $(BIN)/python -m build --outdir $(DIST) .
 
+# cyclonedx-py does not resolve a dynamic version, so it reads a copy of pyproject.toml that states it.
 sbom: $(VENV)/.for-dev
-	mkdir -p $(DIST)
-	$(BIN)/cyclonedx-py requirements --pyproject pyproject.toml --mc-type application --output-reproducible \
-	  --output-file "$(DIST)/crdtkv-$$($(BIN)/python -c 'import crdtkv; print(crdtkv.__version__)').cdx.json" requirements/node.txt
+	mkdir -p $(DIST) build
+	version=$$($(BIN)/hatchling version) && \
+	  sed "s/^dynamic = .*/version = '$$version'/" pyproject.toml >build/sbom.toml && \
+	  $(BIN)/cyclonedx-py requirements --pyproject build/sbom.toml --mc-type application --output-reproducible \
+	    --output-file "$(DIST)/crdtkv-$$version.cdx.json" requirements/node.txt
 
 release: $(VENV)/.for-dev          ## after `make night`, build and check all files of a release in dist/
 	PYTHON=$(PYTHON) .ci/release
