@@ -23,7 +23,17 @@ def require(extra: str) -> None:
         ConfigError: it is not; the message says how to install it.
     """
     for package in _PACKAGES[extra]:
-        if find_spec(package) is None:
-            raise ConfigError(
-                f"the package {package!r} is missing: run pip install '.[{extra}]' in the crdtkv source directory"
-            )
+        require_package(package, extra)
+
+
+def require_package(package: str, extra: str) -> None:
+    """Check that one package of an extra is installed.
+
+    Raises:
+        ConfigError: it is not; the message says how to install it.
+    """
+    if find_spec(package) is None:
+        raise ConfigError(
+            f"the package {package!r} is missing: run pip install '.[{extra}]' in the crdtkv source directory, "
+            f"or pip install 'PATH.whl[{extra}]' with its wheel"
+        )

@@ -176,7 +176,8 @@ def test_plotting_without_matplotlib_says_what_to_install(
     assert scale.main([*SMALL, "--plot", str(tmp_path / "scaling.svg")]) == 2
     assert (
         capsys.readouterr().err
-        == "scale: the package 'matplotlib' is missing: run pip install '.[plot]' in the crdtkv source directory\n"
+        == "scale: the package 'matplotlib' is missing: run pip install '.[plot]' in the crdtkv source directory, "
+        "or pip install 'PATH.whl[plot]' with its wheel\n"
     )
 
 

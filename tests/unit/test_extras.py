@@ -31,7 +31,8 @@ def test_a_verb_that_needs_an_extra_names_it(verb: str, extra: str) -> None:
     done = program(*verb.split())
     assert done.returncode == 2
     assert done.stderr.splitlines()[-1].endswith(
-        f"is missing: run pip install '.[{extra}]' in the crdtkv source directory"
+        f"is missing: run pip install '.[{extra}]' in the crdtkv source directory, "
+        f"or pip install 'PATH.whl[{extra}]' with its wheel"
     )
 
 

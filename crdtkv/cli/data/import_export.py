@@ -9,7 +9,6 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from enum import Enum
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, TextIO, cast
 
@@ -25,6 +24,7 @@ from crdtkv.client.internal import clock_of
 from crdtkv.config.model import LimitsConfig
 from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import ADDRESS_PATTERN, DEFAULT_BUCKET
+from crdtkv.runtime.extras import require_package
 from crdtkv.transfer import cluster_time
 from crdtkv.transfer.exporting import export_bucket
 from crdtkv.transfer.importing import Import, longest_record
@@ -244,8 +244,7 @@ def _source(
 
 
 def _redis(url: str, match: str | None, record_max: int, timeout_s: float) -> "RedisSource":
-    if find_spec("redis") is None:
-        raise ConfigError("the package 'redis' is missing: run pip install '.[redis]' in the crdtkv source directory")
+    require_package("redis", extra="redis")
     from crdtkv.transfer.redis_source import RedisSource
 
     return RedisSource(url, None if match is None else os.fsencode(match), record_max, timeout_s)
