@@ -56,7 +56,9 @@ RECONNECT_S = 30.0
 #: A node is named once the archive has waited so long for it.
 AWAITED_MS = 30_000
 _STOPPED = "the archive was stopped"
-_PAUSED = "paused, because of new or rolled-back disks in {}: once the data is back, run `backup create DESTINATION`"
+_PAUSED = (
+    "paused, because of new or rolled-back disks in {}: once the data is back, run `backup create --to DESTINATION`"
+)
 
 
 class Archiver:

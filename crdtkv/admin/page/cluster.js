@@ -69,7 +69,7 @@ export function linkBadge(state, one) {
 export function backupOf(state, statuses) {
   const lastS = Math.max(0, ...statuses.map((status) => status.backup.last_success_s ?? 0));
   return lastS ? [`${duration(Math.max(1, state.cluster.at_ms / 1000 - lastS))} ago`, moment(lastS * 1000)]
-    : ["No backup yet", html("code", {}, "crdtkv backup create DESTINATION")];
+    : ["No backup yet", html("code", {}, "crdtkv backup create --to DESTINATION")];
 }
 
 /** The nodes that hold up a node's tombstone collection. Refusals are normal while it keeps up. */

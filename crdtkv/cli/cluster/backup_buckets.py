@@ -187,7 +187,7 @@ def _ask_for_backup(backup: "Backup", clients: dict[str, Client]) -> None:
     if renewed := [name for name in saved if not _same_disks(backup, {name: clients[name]})]:
         complain(
             f"the disks of {', '.join(renewed)} were replaced or rolled back. Unless this is a rehearsal, run "
-            "`crdtkv backup create DESTINATION` once all data is back: until then, an archiver may save no changes"
+            "`crdtkv backup create --to DESTINATION` once all data is back: until then, an archiver may save no changes"
         )
 
 

@@ -97,7 +97,7 @@ def unprotected(statuses: Statuses) -> Iterator[str]:
     """Yield a line if no node knows of a backup, and one if none feeds an archive. Older nodes cannot tell."""
     nodes = [node for _, _, node in answering(statuses) if node.reports("backup")]
     if nodes and not any(node.backup.last_success_s for node in nodes):
-        yield "no node knows of a complete backup in a destination: run `crdtkv backup create DESTINATION`"
+        yield "no node knows of a complete backup in a destination: run `crdtkv backup create --to DESTINATION`"
     if nodes and not any(node.archive_lag_s for node in nodes):
         yield "there is no archive, so writes since a backup are unprotected: run `crdtkv backup follow DESTINATION`"
 

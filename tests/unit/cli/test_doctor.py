@@ -36,7 +36,7 @@ def test_nodes_that_report_no_backlogs_are_named_as_unchecked():
 def test_a_missing_backup_or_archive_is_noted() -> None:
     def advised(*nodes):
         statuses = all_parsed({"eu": {f"eu-{number}": node for number, node in enumerate(nodes)}})
-        return [note.split()[-2] for note in unprotected(statuses)]
+        return [note.partition("`crdtkv backup ")[2].split()[0] for note in unprotected(statuses)]
 
     new, saved = {"backup": {"last_success_s": None}}, {"backup": {"last_success_s": 5.0}}
     assert advised(new, None) == ["create", "follow"]
