@@ -1,5 +1,4 @@
 # One-word targets. `make demo` and `make test` work on a fresh machine: they make .venv and install what they need.
-PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
 DIST ?= dist
@@ -11,7 +10,7 @@ TIMED_UNITS := tests/contract tests/unit $(PURE_UNITS:%=--ignore=%)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units test-oracle check docs bench wheel sbom release lock night clean
+.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units test-oracle check docs bench wheel wheel-debian sbom release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
@@ -71,6 +70,12 @@ wheel: $(VENV)/.for-dev sbom       ## build sdist and wheel into dist/, compiled
 	  else echo 'there is no C compiler ($(CC)): this wheel is of pure Python'; fi; \
 	  $(BIN)/python -m build --outdir $(DIST) .
 
+# For the image of `deploy/airgapped`, which has Debian's Python.
+wheel-debian: $(VENV)/.for-dev
+	$(BIN)/python -m build --no-isolation --sdist --outdir $(DIST)/debian .
+	HATCH_BUILD_HOOK_ENABLE_MYPYC=1 $(BIN)/pip --python /usr/bin/python3 wheel --no-deps --no-cache-dir \
+	  --wheel-dir $(DIST)/debian $(DIST)/debian/crdtkv-*.tar.gz
+
 # cyclonedx-py does not resolve a dynamic version, so it reads a copy of pyproject.toml that states it.
 sbom: $(VENV)/.for-dev
 	mkdir -p $(DIST) build
@@ -80,7 +85,7 @@ sbom: $(VENV)/.for-dev
 	    --output-file "$(DIST)/crdtkv-$$version.cdx.json" requirements/node.txt
 
 release: $(VENV)/.for-dev          ## after `make night`, build and check all files of a release in dist/
-	PYTHON=$(PYTHON) .ci/release
+	.ci/release
 
 # With their hashes, for all platforms. Those of a node are in the image, too, and in the SBOM.
 lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are installed here, in CI and in the image
@@ -91,22 +96,22 @@ LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
 # The stages from `kubernetes` to `services` mostly wait for their clusters.
-# The wheel and the oracle use that time at the lowest priority.
+# The wheels and the oracle use that time at the lowest priority.
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: fresh seeds, planted bugs, deep tests
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
 	  'env -u CRDTKV_NIGHT .ci/run tools' $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
-	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes containers compiled benchmarks services oracle' \
-	  $(foreach stage,models upgrade long python314 lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
+	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes benchmarks compiled services containers oracle' \
+	  $(foreach stage,models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node
 INCLUDED_IN_test := node
 $(VENV)/.for-%: $(REQUIREMENTS)/%.txt pyproject.toml crdtkv/version.py
-	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
+	test -x $(BIN)/python || { python=$(or $(PYTHON),$$(requirements/find_python)) && "$$python" -m venv $(VENV); }
 	requirements/preinstall $(BIN) $< || echo 'uv failed; pip installs what is missing'
 	$(BIN)/pip install --quiet --disable-pip-version-check --require-hashes --requirement $<
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	touch $@ $(INCLUDED_IN_$*:%=$(VENV)/.for-%)
 
 clean:                             ## remove what was installed and built
-	rm -rf $(VENV) dist site .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
+	rm -rf $(VENV) build dist site .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
