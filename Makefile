@@ -95,7 +95,7 @@ lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
-# The stages from `kubernetes` to `services` mostly wait for their clusters.
+# The stages from `kubernetes` to `containers` mostly wait for their clusters.
 # The wheels and the oracle use that time at the lowest priority.
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: fresh seeds, planted bugs, deep tests
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
