@@ -13,6 +13,7 @@ from crdtkv.local.processes import Child, appending, crdtkv_command
 from crdtkv.storage.files import make_private_directory
 
 from .program import fork
+from .waiting import eventually
 
 
 class ForkedProcess:
@@ -59,3 +60,20 @@ class ForkedNode(Child):
         os.close(status_end)
         status = os.fdopen(read_end, "rb", buffering=0)
         self._process = ForkedProcess(int(await asyncio.to_thread(status.readline)), status)
+
+
+async def node_that_logged(sign: str, directory: Path, *options: str) -> ForkedNode:
+    """Start eu-1 with the `datacenters.yaml` of a directory, and wait for a text in its log. The caller stops it."""
+    files = "--config", directory / "datacenters.yaml", "--data", directory / "data"
+    node = ForkedNode(
+        "eu-1", crdtkv_command("node", "eu-1", "--insecure", *files, *options), directory / "log" / "eu-1"
+    )
+    node.log_file.unlink(missing_ok=True)
+    await node.start()
+
+    async def log() -> str:
+        assert node.is_running, node.last_words()
+        return node.log_file.read_text()
+
+    await eventually(log, lambda text: sign in text)
+    return node

@@ -461,8 +461,12 @@ async def test_the_keys_of_a_prefix_are_deleted_and_no_others(eu: Client) -> Non
 
 async def test_a_touch_renews_the_time_to_live_and_brings_nothing_back(eu: Client) -> None:
     sessions = eu.lww()
-    await sessions.put("touched", "s", ttl=1)
-    assert await sessions.touch("touched", ttl=3600)
+
+    async def put_and_touch() -> bool:
+        await sessions.put("touched", "s", ttl=1)
+        return await sessions.touch("touched", ttl=3600)
+
+    await eventually(put_and_touch, bool)  # on a busy machine, the value may expire between the two
     await sessions.put("left", "s", ttl=0.2)
     await asyncio.sleep(1.1)
     assert (await sessions.get("touched"), await sessions.touch("left", ttl=3600)) == ("s", False)

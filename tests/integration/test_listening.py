@@ -16,7 +16,7 @@ from crdtkv.local.proxy import CuttableLink
 
 from . import program
 from .conftest import DATACENTERS
-from .waiting import eventually
+from .forked_nodes import node_that_logged
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 NOWHERE = "node-of-a-private-network.invalid"
@@ -34,16 +34,10 @@ class Published:
         return f"127.0.0.1:{self.port}"
 
     async def start(self) -> None:
-        command = ("node", "eu-1", "--insecure", "--listen", "127.0.0.1", "--data", self._directory / "data")
-        self._process = await program.start(*command, cwd=self._directory)
-        assert self._process.stderr is not None
-        async with asyncio.timeout(20):
-            while b"serves on 127.0.0.1" not in (line := await self._process.stderr.readline()):
-                assert line, "it ended instead"
+        self._node = await node_that_logged("serves on 127.0.0.1", self._directory, "--listen", "127.0.0.1")
 
     async def stop(self) -> None:
-        self._process.terminate()
-        await self._process.communicate()
+        await self._node.stop()
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -92,17 +86,29 @@ async def test_it_is_found_again_when_it_restarts(published: Published) -> None:
 
 
 async def test_a_node_that_stops_while_a_client_connects_is_found_when_it_is_back(published: Published) -> None:
-    connecting = asyncio.ensure_future(connected(published.address))
-    await asyncio.sleep(0.5)  # the ring is learned, and its addresses lead nowhere
+    connecting = await half_connected(published)
     await published.stop()
-    kv = await connecting
-    await published.start()
+    try:
+        kv = await connecting
+    finally:
+        await published.start()
     assert await kv.get("kept", timeout=10) == 1
     await kv.close()
 
 
 async def connected(*addresses: str) -> crdtkv.Client:
     return await crdtkv.connect(*addresses, timeout=10)
+
+
+async def half_connected(published: Published) -> asyncio.Task[crdtkv.Client]:
+    """Return a `connect` that has learned the ring, and waits for a link to its address, which leads nowhere."""
+    before = asyncio.all_tasks()
+    connecting = asyncio.create_task(connected(published.address))
+    # That wait is short, so look in every iteration of the event loop.
+    while not any(task.get_name().startswith(f"dial {NOWHERE}") for task in asyncio.all_tasks() - before):
+        assert not connecting.done(), connecting.result()
+        await asyncio.sleep(0)
+    return connecting
 
 
 async def test_an_address_that_leads_there_only_later_is_tried_again(published: Published) -> None:
@@ -120,14 +126,8 @@ async def test_an_address_that_leads_there_only_later_is_tried_again(published: 
 
 async def test_a_connect_that_is_cancelled_leaves_nothing_behind(published: Published) -> None:
     before = asyncio.all_tasks()
-    connecting = asyncio.ensure_future(connected(published.address))
-
-    async def dialed() -> set[str]:
-        return {task.get_name() for task in asyncio.all_tasks() - before if task.get_name().startswith("dial ")}
-
-    # The node has answered: now the client waits for links to the addresses in its topology.
-    await eventually(dialed, lambda names: len(names) == 2)
-    connecting.cancel()
+    connecting = await half_connected(published)
+    assert connecting.cancel()
     await asyncio.gather(connecting, return_exceptions=True)
     assert asyncio.all_tasks() <= before
 

@@ -24,6 +24,7 @@ from tests.contract.open_copy import copy_of_open
 
 from . import program
 from .conftest import DATACENTERS
+from .forked_nodes import node_that_logged
 from .program import Outcome
 from .waiting import eventually
 
@@ -280,16 +281,9 @@ async def test_a_node_that_knows_its_ring_serves_although_nats_does_not_let_it_i
     ):
         nats["url"] = url
         write(own_server, document)
-        process = await program.start(
-            "node", "eu-1", "--insecure", "--data", own_server.parent / "data", cwd=own_server.parent
-        )
-        assert process.stderr is not None
-        async with asyncio.timeout(30):
-            while sign not in (line := (await process.stderr.readline()).decode()):
-                assert line, "it ended instead"
-        process.terminate()
-        await process.communicate()
-        assert process.returncode == 0
+        node = await node_that_logged(sign, own_server.parent)
+        await node.stop()
+        assert await node.wait() == 0
 
 
 @pytest.mark.parametrize("own_server", ["good"], indirect=True)
