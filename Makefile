@@ -95,13 +95,13 @@ lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
-# The stages from `kubernetes` to `containers` mostly wait for their clusters.
-# The wheels and the oracle use that time at the lowest priority.
+# An interrupted pass repeats the command that was running, so each is short. The oracle runs in the background
+# while the Kubernetes drill waits for its cluster, and `compiled` builds the wheel for the containers.
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: fresh seeds, planted bugs, deep tests
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
 	  'env -u CRDTKV_NIGHT .ci/run tools' $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
-	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes benchmarks compiled services containers oracle' \
-	  $(foreach stage,models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
+	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes oracle' 'env -u CRDTKV_NIGHT .ci/run tools compiled containers' \
+	  $(foreach stage,benchmarks services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node
