@@ -50,6 +50,24 @@ def start_thread(run: Callable[[], None], name: str = "crdtkv") -> None:
         threading.Thread(target=run, name=name, daemon=True).start()
 
 
+def start_thread_atomically(run: Callable[[], None]) -> None:
+    """Start a thread with a single C call, which a signal handler cannot interrupt. It may begin after the return.
+
+    An exception inside `Thread.start` can be replaced by a `KeyError`, or leave a lock held that all threads need.
+    Handlers run only in the main thread, so a short-lived thread calls it.
+    """
+    _original("start_new_thread")(start_thread, (run,))
+
+
+def run_signal_handlers() -> None:
+    """Run the handlers of pending signals.
+
+    Since Python 3.13, a process that was forked from a secondary thread, as Celery's replacement workers can be, runs
+    them only when C code calls `PyErr_CheckSignals`. `repr` does.
+    """
+    repr(None)
+
+
 class EventLoop(asyncio.SelectorEventLoop):
     """The loop of the client's thread. It resolves names without a thread pool, because pools are joined at exit.
 

@@ -73,7 +73,7 @@ class LoopThread:
     def start(self) -> None:
         """Start the thread, and wait until it has a loop."""
         started = native.Wakeup()
-        native.start_thread(lambda: self._run_thread(started))
+        native.start_thread_atomically(lambda: self._run_thread(started))
         started.wait(TRANSITION_S)
         if self._loop is None:
             raise self._failure or NoNodeReachable("the client's thread did not start")
@@ -95,6 +95,7 @@ class LoopThread:
                 raise InvalidRequest(
                     "a callback or finalizer in the client's thread must not call the client: it would wait for itself"
                 )
+            native.run_signal_handlers()
             self.post(self._begin, job)
             self._wait(job, timeout_s)
             if job.outcome is None:
@@ -149,6 +150,7 @@ class LoopThread:
         # Counting waits instead of reading a clock ignores the time for which the whole process was suspended.
         seen, blocked_s = self._ticked_at, 0.0
         while not job.wakeup.wait(TICK_S):
+            native.run_signal_handlers()
             blocked_s = blocked_s + TICK_S if seen == self._ticked_at else 0.0
             seen = self._ticked_at
             error: CrdtkvError

@@ -71,6 +71,57 @@ def test_an_interrupt_at_any_line_reaches_the_caller_and_leaves_the_thread_usabl
     assert 20 < len(caught) < 100
 
 
+def test_starting_runs_no_code_of_threading_that_a_signal_could_interrupt():
+    thread, files, previous = LoopThread(echo, echo), set(), sys.gettrace()
+    gc.disable()  # finalizers of unrelated objects would be traced
+    sys.settrace(lambda frame, *_: files.add(frame.f_code.co_filename))
+    try:
+        thread.start()
+    finally:
+        sys.settrace(previous)
+        gc.enable()
+    assert thread.run(echo(1)) == 1
+    thread.stop()
+    thread.join()
+    assert loop_thread.__file__ in files
+    assert threading.__file__ not in files
+
+
+FORKED_FROM_A_THREAD = """
+import asyncio, os, signal, sys, threading
+from crdtkv.sync.loop_thread import LoopThread
+
+async def signal_this_thread(seconds):
+    signal.pthread_kill(threading.get_ident(), signal.SIGUSR1)  # so it interrupts no system call of the caller
+    await asyncio.sleep(seconds)
+
+def worker():
+    if child := os.fork():
+        os.waitpid(child, 0)
+        return
+    signal.signal(signal.SIGUSR1, signal.default_int_handler)
+    thread, outcome = LoopThread(None, None), b"lost"
+    thread.start()
+    try:
+        thread.run(signal_this_thread(float(sys.argv[1])))
+        if sys.argv[1] == "0":
+            thread.run(asyncio.sleep(0))
+    except KeyboardInterrupt:
+        outcome = b"interrupted"
+    os.write(1, outcome)
+    os._exit(0)
+
+parent = threading.Thread(target=worker)
+parent.start()
+parent.join()
+"""
+
+
+@pytest.mark.parametrize("seconds", ["0", "30"], ids=["the next call", "a long call"])
+def test_a_signal_interrupts_a_process_that_was_forked_from_a_thread(seconds):
+    assert subprocess.check_output([sys.executable, "-c", FORKED_FROM_A_THREAD, seconds], timeout=60) == b"interrupted"
+
+
 def test_calls_time_out_while_the_loop_is_blocked(thread, monkeypatch):
     monkeypatch.setattr(loop_thread, "TICK_S", 0.01)
     blocked, release, ran = threading.Event(), threading.Event(), []
