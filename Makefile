@@ -3,7 +3,7 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 DIST ?= dist
 REQUIREMENTS ?= requirements
-NIGHT_MINUTES ?= 120
+NIGHT_MINUTES ?= 180
 PYTEST := $(BIN)/python -m pytest -n auto
 PURE_UNITS := $(addprefix tests/unit/,causality crdt merkle node quorum wire)
 TIMED_UNITS := tests/contract tests/unit $(PURE_UNITS:%=--ignore=%)
@@ -95,13 +95,14 @@ lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
-# An interrupted pass repeats the command that was running, so each is short. The oracle runs in the background
-# while the Kubernetes drill waits for its cluster, and `compiled` builds the wheel for the containers.
+# An interrupted pass repeats the command that was running, so stages share one only to save time: the oracle
+# uses the CPU that `kubernetes` and `benchmarks` leave idle, and `compiled` builds the wheel for the containers.
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: fresh seeds, planted bugs, deep tests
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
 	  'env -u CRDTKV_NIGHT .ci/run tools' $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
-	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes oracle' 'env -u CRDTKV_NIGHT .ci/run tools compiled containers' \
-	  $(foreach stage,benchmarks services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
+	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes benchmarks oracle' \
+	  'env -u CRDTKV_NIGHT .ci/run tools compiled containers' \
+	  $(foreach stage,services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node
