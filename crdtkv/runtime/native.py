@@ -23,6 +23,8 @@ from typing import Any
 monotonic_s: Callable[[], float] = partial(
     getattr(sys.modules.get("freezegun.api"), "real_perf_counter", time.perf_counter)
 )
+#: The longest wait for a thread to start. While Python 3.11 exits, a new thread ends without running.
+START_TIMEOUT_S = 10.0
 
 
 def has_greenlets() -> bool:
@@ -43,20 +45,29 @@ def thread_id() -> int:
 
 
 def start_thread(run: Callable[[], None], name: str = "crdtkv") -> None:
-    """Run a function in a new daemon thread."""
-    if has_greenlets():
-        _original("start_new_thread")(run, ())
-    else:
-        threading.Thread(target=run, name=name, daemon=True).start()
+    """Run a function in a new daemon thread, or raise the error that kept it from starting.
 
-
-def start_thread_atomically(run: Callable[[], None]) -> None:
-    """Start a thread with a single C call, which a signal handler cannot interrupt. It may begin after the return.
-
-    An exception inside `Thread.start` can be replaced by a `KeyError`, or leave a lock held that all threads need.
-    Handlers run only in the main thread, so a short-lived thread calls it.
+    An exception from a signal handler inside `Thread.start` can be replaced by a `KeyError`, or leave a lock held that
+    all threads need. Handlers run only in the main thread, so a short-lived thread calls it.
     """
-    _original("start_new_thread")(start_thread, (run,))
+    start_bare = _original("start_new_thread")
+    if has_greenlets():
+        start_bare(run, ())
+        return
+    tried = Wakeup()
+    failures: list[Exception] = []
+
+    def start() -> None:
+        try:
+            threading.Thread(target=run, name=name, daemon=True).start()
+        except Exception as error:
+            failures.append(error)
+        tried.set()
+
+    start_bare(start, ())
+    tried.wait(START_TIMEOUT_S)
+    if failures:
+        raise failures[0]
 
 
 def run_signal_handlers() -> None:

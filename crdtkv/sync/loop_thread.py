@@ -73,7 +73,7 @@ class LoopThread:
     def start(self) -> None:
         """Start the thread, and wait until it has a loop."""
         started = native.Wakeup()
-        native.start_thread_atomically(lambda: self._run_thread(started))
+        native.start_thread(lambda: self._run_thread(started))
         started.wait(TRANSITION_S)
         if self._loop is None:
             raise self._failure or NoNodeReachable("the client's thread did not start")
