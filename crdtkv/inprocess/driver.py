@@ -41,7 +41,11 @@ class Driver:
         self._wake_at = math.inf
         self._stop = asyncio.Event()
         self._ended = native.Wakeup()
-        native.start_thread(self._run_thread, "crdtkv-embedded")
+        try:
+            native.start_thread(self._run_thread, "crdtkv-embedded")
+        except BaseException:
+            self.in_background(self._stop.set)  # after an interrupt, the thread still starts
+            raise
 
     def now(self) -> Now:
         """Read the clocks."""

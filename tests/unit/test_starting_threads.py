@@ -1,6 +1,9 @@
 """A signal handler can raise at any line of the main thread, which `threading.Thread.start` does not survive."""
 
+import _thread
 import gc
+import queue
+import signal
 import sys
 import threading
 
@@ -24,6 +27,26 @@ def test_an_embedded_store_starts_its_thread_without_code_of_threading_in_the_ca
     assert threading.__file__ not in files
 
 
+def test_an_embedded_store_that_is_interrupted_while_it_starts_its_thread_ends_it(monkeypatch):
+    started, start = queue.SimpleQueue(), threading.Thread.start
+
+    def interrupt_and_start(thread):
+        _thread.interrupt_main(signal.SIGUSR1)
+        start(thread)
+        started.put(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", interrupt_and_start)
+    previous = signal.signal(signal.SIGUSR1, signal.default_int_handler)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            Driver()
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    thread = started.get(timeout=20)
+    thread.join(20)
+    assert not thread.is_alive()
+
+
 def test_a_thread_is_a_daemon_with_the_given_name():
     threads, ran = [], threading.Event()
     native.start_thread(lambda: (threads.append(threading.current_thread()), ran.set()), "named")
@@ -32,7 +55,7 @@ def test_a_thread_is_a_daemon_with_the_given_name():
 
 
 def test_a_thread_that_cannot_start_raises_in_the_caller(monkeypatch):
-    def refuse(_thread):
+    def refuse(_self):
         raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
