@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import importlib
 import os
+import selectors
 import socket
 import sys
 import threading
@@ -85,6 +86,10 @@ class EventLoop(asyncio.SelectorEventLoop):
     Python joins its executors before `atexit` functions run, and under gevent that join can hang. uvloop's pool is
     joined even in a forked child, which has none of its threads and crashes.
     """
+
+    def __init__(self) -> None:
+        # gevent's selector belongs to the thread that creates it, and can crash the process if another one uses it.
+        super().__init__(_original("DefaultSelector", selectors)())
 
     def time(self) -> float:
         """Read a clock that a test cannot freeze."""

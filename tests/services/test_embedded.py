@@ -153,6 +153,25 @@ def test_its_data_moves_to_a_cluster_of_processes(tmp_path):
     assert not cluster.config_path.parent.exists()
 
 
+UNDER_GEVENT = """
+import gevent.monkey
+gevent.monkey.patch_all()
+import sys, crdtkv.sync
+for _ in range(int(sys.argv[1])):
+    with crdtkv.sync.embedded(*sys.argv[2:]) as kv:
+        gevent.joinall([gevent.spawn(kv.counter("n").increment) for _ in range(9)], raise_error=True)
+        print(kv.counter("n").increment())
+"""
+
+
+def test_a_store_in_memory_works_under_gevent():
+    assert python("-c", UNDER_GEVENT, 30).split() == ["10"] * 30
+
+
+def test_a_store_in_a_directory_works_under_gevent(tmp_path):
+    assert python("-c", UNDER_GEVENT, 3, tmp_path / "db").split() == ["10", "20", "30"]
+
+
 def test_the_example_application_passes_its_tests_in_several_workers():
     assert "5 passed" in python("-m", "pytest", "-n2", "-p", "no:cacheprovider", ROOT / "examples" / "tickets")
 
