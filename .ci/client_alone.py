@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from tempfile import TemporaryDirectory
 
 from crdtkv.testing import ProcessCluster
 
@@ -13,9 +14,15 @@ for kv in crdtkv.sync.connect(sys.argv[1]), crdtkv.sync.embedded():
         kv.put("user", {"name": "Ada"})
         assert kv.get("user") == {"name": "Ada"}
         assert kv.counter("views").increment(3) == 3
+try:
+    crdtkv.sync.embedded(sys.argv[2])
+except crdtkv.ConfigError as error:
+    assert "is missing: use Python 3.11 to 3.14" in str(error), error
+else:
+    sys.exit("a store opened a directory without rocksdict")
 print("the client works on Python", sys.version)
 """
 
-with ProcessCluster(["eu"]) as cluster:
-    command = [sys.argv[1], "-I", "-W", "error", "-c", APPLICATION, cluster.url()]
+with ProcessCluster(["eu"]) as cluster, TemporaryDirectory() as directory:
+    command = [sys.argv[1], "-I", "-W", "error", "-c", APPLICATION, cluster.url(), directory]
     subprocess.run(command, check=True, timeout=120)  # noqa: S603

@@ -1,5 +1,6 @@
 """Extras: packages that are installed on request, `optional-dependencies` in `pyproject.toml`."""
 
+import sys
 from importlib.util import find_spec
 
 from crdtkv.errors import ConfigError
@@ -14,6 +15,8 @@ _PACKAGES = {
     "plot": ("matplotlib",),
     "otel": ("opentelemetry",),
 }
+#: The newest Python for which rocksdict is published.
+_NEWEST_FOR_ROCKSDICT = (3, 14)
 
 
 def require(extra: str) -> None:
@@ -32,8 +35,12 @@ def require_package(package: str, extra: str) -> None:
     Raises:
         ConfigError: it is not; the message says how to install it.
     """
-    if find_spec(package) is None:
-        raise ConfigError(
-            f"the package {package!r} is missing: run pip install '.[{extra}]' in the crdtkv source directory, "
-            f"or pip install 'PATH.whl[{extra}]' with its wheel"
-        )
+    if find_spec(package) is not None:
+        return
+    remedy = (
+        f"run pip install '.[{extra}]' in the crdtkv source directory, "
+        f"or pip install 'PATH.whl[{extra}]' with its wheel"
+    )
+    if package == "rocksdict" and sys.version_info[:2] > _NEWEST_FOR_ROCKSDICT:
+        remedy = f"use Python 3.11 to 3.14, for which it is published, and {remedy}"
+    raise ConfigError(f"the package {package!r} is missing: {remedy}")
