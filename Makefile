@@ -10,7 +10,7 @@ TIMED_UNITS := tests/contract tests/unit $(PURE_UNITS:%=--ignore=%)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units test-oracle check docs bench wheel wheel-debian sbom release lock night clean
+.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units test-oracle check docs bench wheel wheel-debian sbom release lock night night-check clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
@@ -97,12 +97,17 @@ LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade
 
 # An interrupted pass repeats the command that was running, so stages share one only to save time: the oracle
 # uses the CPU that `kubernetes` and `benchmarks` leave idle, and `compiled` builds the wheel for the containers.
+NIGHT_COMMANDS = 'env -u CRDTKV_NIGHT .ci/run tools' \
+  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
+  'env -u CRDTKV_NIGHT .ci/run tools kubernetes benchmarks oracle' \
+  'env -u CRDTKV_NIGHT .ci/run tools compiled containers' \
+  $(foreach stage,services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
+
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: fresh seeds, planted bugs, deep tests
-	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
-	  'env -u CRDTKV_NIGHT .ci/run tools' $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
-	  'env -u CRDTKV_NIGHT .ci/run tools kubernetes benchmarks oracle' \
-	  'env -u CRDTKV_NIGHT .ci/run tools compiled containers' \
-	  $(foreach stage,services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
+	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) $(NIGHT_COMMANDS)
+
+night-check: $(VENV)/.for-test     ## succeed if this code has passed the whole of `make night`
+	$(BIN)/python -m tests.simulation.night --check $(NIGHT_COMMANDS)
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node

@@ -143,10 +143,10 @@ def summarize(progress):
     return 0 if progress.is_finished else UNFINISHED
 
 
-def check(path):
-    """Return the exit status of the saved pass, which must be that of `make night` on the present code."""
+def check(path, commands):
+    """Return the exit status of the saved pass, which must be of the present code and include these commands."""
     saved = Progress.load(path, fingerprint())
-    if not saved or not saved.commands or saved.runs < RUNS:
+    if not saved or not is_finished(saved, BY_NAME, RUNS, commands):
         print("This code has no complete nightly pass: run `make night`.")
         return UNFINISHED
     return summarize(saved)
@@ -161,10 +161,10 @@ def main():
     parser.add_argument("--seed", type=int, default=int(time.time()) * 1000, help="first seed of a new pass")
     parser.add_argument("--progress", type=Path, default=ROOT / "build/night.json", help="default: build/night.json")
     parser.add_argument("--bugs", nargs="+", choices=BY_NAME, metavar="NAME", help="only these, apart from the pass")
-    parser.add_argument("--check", action="store_true", help="run nothing; succeed if this code has passed")
+    parser.add_argument("--check", action="store_true", help="run nothing; succeed if the saved pass is whole")
     arguments = parser.parse_args()
     if arguments.check:
-        return check(arguments.progress)
+        return check(arguments.progress, arguments.commands)
     jobs, minutes, commands = arguments.jobs, arguments.minutes, arguments.commands
     if not 0 < minutes < math.inf or jobs < 1:
         parser.error(f"--minutes and --jobs must be positive and finite, got {minutes:g} and {jobs}")

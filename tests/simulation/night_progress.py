@@ -6,11 +6,15 @@ planted bug is under version control: many changes leave its run as it was, and 
 
 import hashlib
 import json
+import os
+import subprocess
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 EXPOSING_SEEDS = Path(__file__).with_name("exposing_seeds.json")
+#: The documentation, and the seeds, which a pass updates.
+NOT_CODE = ("*.md", "docs", f"*/{EXPOSING_SEEDS.name}")
 
 
 @dataclass
@@ -61,9 +65,10 @@ def _write(path, document):
 
 
 def fingerprint(root=ROOT):
-    """Return a digest of the product, its tests and the versions of its dependencies."""
+    """Return a digest of the files that Git does not ignore, except those `NOT_CODE`."""
+    command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", *(f":!{one}" for one in NOT_CODE)]
     digest = hashlib.sha256()
-    for pattern in ("crdtkv/**/*.py", "tests/**/*.py", "requirements/*.txt", "specs/*.pml"):
-        for path in sorted(root.glob(pattern)):
-            digest.update(bytes(path.relative_to(root)) + hashlib.sha256(path.read_bytes()).digest())
+    for name in sorted(subprocess.check_output(command, cwd=root).split(b"\0")):
+        if (path := root / os.fsdecode(name)).is_file():
+            digest.update(name + hashlib.sha256(path.read_bytes()).digest())
     return digest.hexdigest()

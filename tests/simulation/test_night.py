@@ -1,6 +1,8 @@
 """The nightly pass: outcomes, deadline, resumption and exit status."""
 
 import math
+import shutil
+import subprocess
 
 import pytest
 
@@ -85,17 +87,36 @@ def test_a_failed_command_is_not_repeated_until_it_passes():
 
 
 def test_a_change_of_the_code_discards_all_results_but_the_seeds_to_try_first(tmp_path):
-    path, source = tmp_path / "night.json", tmp_path / "crdtkv/ids.py"
-    source.parent.mkdir()
-    source.write_text("A = 1")
-    before = Progress(fingerprint(tmp_path), 0, {BUG: 7}, {BUG: 8}, {BUG: night.FOUND}, runs=9)
+    path = tmp_path / "night.json"
+    before = Progress("older", 0, {BUG: 7}, {BUG: 8}, {BUG: night.FOUND}, runs=9)
     before.save(path)
     before.save_seeds()
-    source.write_text("A = 2")
-    progress = Progress.resume(path, fingerprint(tmp_path), 50)
+    progress = Progress.resume(path, "code", 50)
     assert (progress.outcomes, progress.runs, night.next_seeds(progress, BUG)) == ({}, 0, [7])
     progress.searched[BUG] = 1
     assert night.next_seeds(progress, BUG)[:2] == [50, 51]
+
+
+CODE = ["crdtkv/ids.py", "crdtkv/admin/page/cluster.js", "pyproject.toml", "deploy/Dockerfile", ".ci/run"]
+OTHER_FILES = ["deploy/README.md", "docs/figures/peers.svg", "tests/simulation/exposing_seeds.json", "build/night.json"]
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
+@pytest.mark.parametrize("name", CODE + OTHER_FILES)
+def test_only_a_change_of_code_changes_the_fingerprint(name, tmp_path):
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+    (tmp_path / ".gitignore").write_text("/build/")
+    path = tmp_path / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    absent = fingerprint(tmp_path)
+    path.write_text("1")
+    untracked = fingerprint(tmp_path)
+    subprocess.run(["git", "add", "."], cwd=tmp_path, check=True)
+    assert fingerprint(tmp_path) == untracked
+    path.write_text("2")
+    assert len({absent, untracked, fingerprint(tmp_path)}) == (3 if name in CODE else 1)
+    path.unlink()
+    assert fingerprint(tmp_path) == absent
 
 
 def test_a_complete_pass_is_followed_by_one_with_fresh_seeds(tmp_path):
@@ -116,12 +137,14 @@ def test_a_violation_or_an_unreached_code_path_fails_the_night():
 
 
 @pytest.mark.parametrize(
-    "flaw", [{}, {"code": "older"}, {"is_finished": False}, {"runs": 0}, {"commands": {}}, {"commands": {"a": 1}}]
+    "flaw",
+    [{}, {"code": "older"}, {"runs": 0}, {"outcomes": {}}, {"commands": {"a": 0}}, {"commands": {"a": 0, "b": 1}}],
 )
 def test_a_release_requires_a_whole_pass_of_its_code(flaw, monkeypatch, tmp_path):
     monkeypatch.setattr(night, "RUNS", 1)
     monkeypatch.setattr(night, "fingerprint", lambda: "code")
-    assert night.check(tmp_path / "night.json") == night.UNFINISHED
-    passed = {"code": "code", "first_seed": 0, "runs": 1, "commands": {"a": 0}, "is_finished": True}
-    Progress(**passed | flaw).save(tmp_path / "night.json")
-    assert bool(night.check(tmp_path / "night.json")) == bool(flaw)
+    path, commands, outcomes = tmp_path / "night.json", {"a": 0, "b": 0}, dict.fromkeys(night.BY_NAME, night.FOUND)
+    assert night.check(path, commands) == night.UNFINISHED
+    passed = {"code": "code", "runs": 1, "outcomes": outcomes, "commands": commands, "is_finished": True}
+    Progress(first_seed=0, **passed | flaw).save(path)
+    assert bool(night.check(path, commands)) == bool(flaw)
