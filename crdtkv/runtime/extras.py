@@ -42,5 +42,6 @@ def require_package(package: str, extra: str) -> None:
         f"or pip install 'PATH.whl[{extra}]' with its wheel"
     )
     if package == "rocksdict" and sys.version_info[:2] > _NEWEST_FOR_ROCKSDICT:
-        remedy = f"use Python 3.11 to 3.14, for which it is published, and {remedy}"
+        major, minor = _NEWEST_FOR_ROCKSDICT
+        remedy = f"use Python 3.11 to {major}.{minor}, for which it is published, and {remedy}"
     raise ConfigError(f"the package {package!r} is missing: {remedy}")
