@@ -164,6 +164,8 @@ def main():
     parser.add_argument("--check", action="store_true", help="run nothing; succeed if the saved pass is whole")
     arguments = parser.parse_args()
     if arguments.check:
+        if not arguments.commands:
+            parser.error("--check needs the commands that the pass must include: run `make night-check`")
         return check(arguments.progress, arguments.commands)
     jobs, minutes, commands = arguments.jobs, arguments.minutes, arguments.commands
     if not 0 < minutes < math.inf or jobs < 1:

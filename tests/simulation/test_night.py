@@ -138,7 +138,16 @@ def test_a_violation_or_an_unreached_code_path_fails_the_night():
 
 @pytest.mark.parametrize(
     "flaw",
-    [{}, {"code": "older"}, {"runs": 0}, {"outcomes": {}}, {"commands": {"a": 0}}, {"commands": {"a": 0, "b": 1}}],
+    [
+        {},
+        {"code": "older"},
+        {"is_finished": False},
+        {"runs": 0},
+        {"outcomes": {}},
+        {"commands": {}},
+        {"commands": {"a": 0}},
+        {"commands": {"a": 0, "b": 1}},
+    ],
 )
 def test_a_release_requires_a_whole_pass_of_its_code(flaw, monkeypatch, tmp_path):
     monkeypatch.setattr(night, "RUNS", 1)
@@ -148,3 +157,10 @@ def test_a_release_requires_a_whole_pass_of_its_code(flaw, monkeypatch, tmp_path
     passed = {"code": "code", "runs": 1, "outcomes": outcomes, "commands": commands, "is_finished": True}
     Progress(first_seed=0, **passed | flaw).save(path)
     assert bool(night.check(path, commands)) == bool(flaw)
+
+
+def test_a_check_without_commands_is_refused(monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", ["night", "--check"])
+    with pytest.raises(SystemExit, match="2"):
+        night.main()
+    assert "make night-check" in capsys.readouterr().err
