@@ -92,8 +92,10 @@ lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are
 	$(LOCK) --extra dev --output-file requirements/dev.txt
 	$(LOCK) --extra fast --extra test --constraints requirements/dev.txt --output-file requirements/test.txt
 	$(LOCK) --extra server --extra fast --extra tls --extra s3 --extra redis --constraints requirements/dev.txt --output-file requirements/node.txt
+# Without --python-version, uv resolves for no Python older than that of the environment.
+OLDEST_PYTHON = $(shell sed -n 's/^requires-python = ">=\(.*\)"/\1/p' pyproject.toml)
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
-  --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
+  --python-version $(OLDEST_PYTHON) --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
 # An interrupted pass repeats the command that was running, so stages share one only to save time: the oracle
 # uses the CPU that `kubernetes` and `benchmarks` leave idle, and `compiled` builds the wheel for the containers.

@@ -10,7 +10,7 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[3]
 #: The extras that `make lock` resolves into each file.
-EXTRAS = {"node": ("server", "fast", "tls", "s3"), "test": ("fast", "test"), "dev": ("dev",)}
+EXTRAS = {"node": ("server", "fast", "tls", "s3", "redis"), "test": ("fast", "test"), "dev": ("dev",)}
 
 
 def locked(name: str) -> dict[str, set[str]]:
@@ -45,3 +45,9 @@ def test_every_dependency_is_locked_to_a_version_that_fits(name: str) -> None:
 def test_what_runs_is_what_was_checked(name: str) -> None:
     everything = locked("dev")
     assert {package: found for package, found in locked(name).items() if everything.get(package) != found} == {}
+
+
+@pytest.mark.parametrize("name", EXTRAS)
+def test_the_locks_also_cover_the_oldest_python(name: str) -> None:
+    """redis-py needs this package only before Python 3.11.3, so a lock that starts at a later version lacks it."""
+    assert "async-timeout" in locked(name)
