@@ -77,6 +77,7 @@ nav:
       - internals/models.md
       - simulation.md
       - performance.md
+      - soak.md
       - scaling.md
 
 plugins:
