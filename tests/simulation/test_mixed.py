@@ -23,6 +23,7 @@ from crdtkv.sim.plan.incidents import (
     ONE_EMPTY,
     REPLACED,
     RESTORING,
+    RING_ABORTED,
     STOPPED,
     UPGRADED,
     WITH_IDENTITIES,
@@ -119,6 +120,21 @@ def test_a_lost_data_center_recovers_what_an_added_one_has_received(lost_s, fina
 def test_the_operator_completes_a_procedure_beside_writes(incident, counter):
     verdict = run_plan(mixed((), *ADDS, incidents=[Incident(0.5, *incident)], datacenters=2, replication_factor=2))
     assert (verdict.failure, verdict.coverage.counts[counter]) == (None, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("incident", "aborted_s", "stopped"),
+    [
+        pytest.param((NODE_REMOVED, "eu-1"), 4.7, 0, id="before its node starts"),
+        pytest.param((NODE_REMOVED, "eu-1"), 5.0, 1, id="as its node starts"),
+        pytest.param((NODE_LOST, "eu-1", REPLACED), 3.0, 1, id="as a replacement starts"),
+    ],
+)
+def test_the_operator_repeats_a_join_that_is_aborted(incident, aborted_s, stopped):
+    incidents = [Incident(0.5, *incident), Incident(aborted_s, RING_ABORTED, "eu")]
+    verdict = run_plan(mixed((), *ADDS, incidents=incidents, replication_factor=2))
+    assert (verdict.failure, verdict.coverage.counts["stopped_by_an_aborted_join"]) == (None, stopped)
 
 
 LOCKS = [lock(0.3 * number, number % 3) for number in range(8)]

@@ -162,6 +162,7 @@ class Procedures:
         spare = self._random.choice(world.neighbors(node))
         if (yield from self._remove(spare, RingRequest(0, "leave", spare.place.node))):
             world.retire(node)
+            world.joining.add(spare.place.node)
             world.reinstall(spare)  # it waits until it is in the ring
             request = self._joining(spare)._replace(change="replace", name=name, by=spare.place.node)
             world.count("nodes_replaced", (yield from self._remove(node, request)))
@@ -184,12 +185,19 @@ class Procedures:
         return True
 
     def _join(self, node: SimNode) -> Procedure:
-        """Let a node join, unless it is in the ring, and start it."""
+        """Let a node join, unless it is in the ring, and start it. Repeat a join that is aborted before it enrolls."""
+        world = self._world
         while not all(listed := self._listings(node)) or not listed:
-            self._ask(self._world.neighbors(node), self._joining(node))
+            self._ask(world.neighbors(node), self._joining(node))
             yield LOOKS_EVERY_S
         yield self._pause()
-        self._world.reinstall(node)
+        world.joining.add(node.place.node)
+        world.reinstall(node)
+        while not (listed := self._listings(node)) or not all(one and one.incarnation for one in listed):
+            if not all(listed):
+                self._ask(world.neighbors(node), self._joining(node))
+            yield LOOKS_EVERY_S
+        world.joining.remove(node.place.node)
 
     def _joining(self, node: SimNode) -> RingRequest:
         [placed] = [one for one in self._world.config.nodes if one.name == node.place.node]

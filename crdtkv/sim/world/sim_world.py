@@ -77,6 +77,8 @@ class SimWorld(Environment):
         #: The nodes that an operator is removing, and those of them whose machines are gone.
         self.departing: set[str] = set()
         self._retired: set[str] = set()
+        #: The nodes that join a ring and have yet to enroll. Until then, an abort takes them out of it again.
+        self.joining: set[str] = set()
         self._linked: dict[tuple[str, str], None] = {}
         #: When a clock was set, and the largest error of all clocks before that.
         self._clock_errors: list[tuple[float, float]] = []
@@ -277,8 +279,14 @@ class SimWorld(Environment):
 
     def halted(self, host: SimNode, reason: str) -> None:
         """See `Surroundings.halted`."""
-        assert host.place.node in self.departing, reason
-        self.stop(host)
+        name = host.place.node
+        if name in self.joining and host.core is not None and host.core.topology.node(name) is None:
+            self.count("stopped_by_an_aborted_join")
+            self.retire(host)  # its message says to delete the data directory
+            self.scheduler.after(RESTART_S, lambda: self.reinstall(host))
+        else:
+            assert name in self.departing, reason
+            self.stop(host)
 
     def disk_failed(self, host: SimNode) -> None:
         """See `Surroundings.disk_failed`."""

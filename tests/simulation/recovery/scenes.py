@@ -116,9 +116,7 @@ class Story:
         """Let the faults of a mixed run strike, with a backup among them."""
         site, on = self.site, self.random.sample(STORMS, 2)
         drawn = swarm.incidents(on, self.random, self.shape, site.plan.datacenters, 6.0)
-        # The operator of a mixed run does not repeat a join that was aborted, so its node would stay outside the ring.
-        left_out = ("ring_change", "ring_aborted") if "node removed" in on else ("ring_change",)
-        site.plan = replace(site.plan, incidents=tuple(one for one in drawn if one.kind not in left_out))
+        site.plan = replace(site.plan, incidents=tuple(one for one in drawn if one.kind != "ring_change"))
         chaos = Chaos(site, site.operator)
         if self.archiver and self.random.random() < 0.3:
             self.machine.cancel(self.archiver.task)
