@@ -95,7 +95,8 @@ class Features:
         #: A step of a sequence may keep the expiry of a field.
         self.kept_field_expiry = version >= 5
 
-        #: Other data centers witness a node's position, and a restored disk is judged bucket by bucket.
+        #: Other data centers witness a node's position, a restored disk is judged bucket by bucket, and each new actor
+        #: has its own share of a bounded counter.
         self.rollbacks = version >= 6
         #: Nodes tell a standby whether an archiver runs, so archives need not be rewritten (`backup.archive_layout`).
         self.archive_format_2 = version >= 6

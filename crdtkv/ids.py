@@ -22,7 +22,7 @@ NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 #: Found in text that may contain a password, and so must not be quoted in an error.
 ADDRESS_PATTERN: Final = re.compile(r"://|:[^:@]*@|password=")
 _TYPE_PATTERN: Final = re.compile(r"[a-z]{1,16}")
-_ACTOR_PATTERN: Final = re.compile(NAME_PATTERN.pattern + r"\.[0-9a-f]{16}(-0?[1-9][0-9]{0,18})?")
+_ACTOR_PATTERN: Final = re.compile(NAME_PATTERN.pattern + r"\.[0-9a-f]{16}((-0?|\+)[1-9][0-9]{0,18})?")
 
 #: The name under which a node mints dots: the node's name and incarnation, as in `eu-1.9f3c01d2a4b5c6e7`; `…-2` after
 #: two renewals.
@@ -148,6 +148,21 @@ def is_shared(actor: Actor) -> bool:
     return "-0" in actor.rpartition(".")[2]
 
 
+def with_own_share(actor: Actor) -> Actor:
+    """Return the form of an actor that has its own share of a bounded counter, as in `eu-1.9f3c01d2a4b5c6e7+2`.
+
+    Earlier releases take it for an incarnation, so their clients compute the right value.
+    """
+    node, dot, incarnation = actor.rpartition(".")
+    return actor if is_shared(actor) else node + dot + incarnation.replace("-", "+")
+
+
+def share_of(actor: Actor) -> Actor:
+    """Return the name of the share that an actor writes: its incarnation, unless it is `with_own_share`."""
+    node, dot, incarnation = actor.rpartition(".")
+    return node + dot + incarnation.partition("-")[0]
+
+
 def is_actor(name: str) -> bool:
     """Return whether a name has the form of `actor_name`."""
     return _ACTOR_PATTERN.fullmatch(name) is not None
@@ -161,10 +176,10 @@ def node_of(actor: Actor) -> str:
 def incarnation_of(actor: Actor) -> Actor:
     """Return the first actor of an actor's incarnation."""
     node, dot, incarnation = actor.rpartition(".")
-    return node + dot + incarnation.partition("-")[0]
+    return node + dot + incarnation.replace("+", "-").partition("-")[0]
 
 
 def renewals_of(actor: Actor) -> int:
     """Return the number of renewals in an actor's name, 0 for a name of another form."""
-    renewals = actor.rpartition(".")[2].partition("-")[2]
+    renewals = actor.rpartition(".")[2].replace("+", "-").partition("-")[2]
     return int(renewals) if renewals.isdecimal() else 0

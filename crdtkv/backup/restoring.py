@@ -296,6 +296,8 @@ class Restore:
         Earlier releases did that by an increment. So where one may have, it is not added to other increments.
         """
         key = parse_identity(identity)
+        if value < 0:
+            self._doubts(key, f"is {value} in the backup, but no restore makes a bcounter negative")
         counters = [(one.bucket(key.bucket).bcounter(key.key), level_for(one)) for one in self._holders(identity)]
         present = await asyncio.gather(*(one.entry(consistency=level, timeout=RESTORE_S) for one, level in counters))
         written = [one for one in present if one.context.seen]
@@ -311,7 +313,7 @@ class Restore:
             if grant and (self._since.is_sole or has_shared_actor(entry)):  # another copy may have had the same value
                 self._put_aside(identity)
             return UNCHANGED if grant else WRITTEN
-        if value and not written:
+        if value > 0 and not written:
             first, level = counters[0]
             await first.increment(value, consistency=level, timeout=RESTORE_S)
             return WRITTEN

@@ -31,10 +31,13 @@ from crdtkv.checking.violation import Violation
 AllMade = Mapping[tuple[str, str], Mapping[Dot, Made]]
 
 
-def judge(history: Iterable[Operation], lost_disks: int = 0, made: AllMade | None = None) -> list[Violation]:
+def judge(
+    history: Iterable[Operation], lost_disks: int = 0, made: AllMade | None = None, is_rolled_back: bool = False
+) -> list[Violation]:
     """Return all violations, lost writes first.
 
-    `made` are the operations that the nodes made, None if they are not known.
+    `made` are the operations that the nodes made, None if they are not known. `is_rolled_back` says that a whole
+    data center went back to snapshots.
     """
     operations: Sequence[Operation] = list(history)
     is_forgetful = lost_disks > 0
@@ -45,7 +48,7 @@ def judge(history: Iterable[Operation], lost_disks: int = 0, made: AllMade | Non
         if made is not None:
             here = made.get((key.type, key.key), {})
             found += specified.check(key, here, is_forgetful)
-            found += rights.check(key, here)
+            found += rights.check(key, here, is_rolled_back)
         if not is_forgetful:
             found += quorums.check(key)
         elif lost_disks == 1:

@@ -6,11 +6,15 @@ another one, by an ordinary operation; `node.rights` decides which nodes ask, an
 needs no coordination as long as there are rights, and the sum of all rights, which is the counter's value, cannot
 become negative.
 
-Every node has a share: how much it incremented, used, and gave to each other node. Only the node itself writes it, so
-of two copies of a share the later one is right. A node's rights survive a renewal of its write actor
-(`node.replica.write_actor`), because they belong to its incarnation. They do not survive the loss of its disk: no node
-knows how many of them were used, so they cannot be decremented any more. The counter then never goes below 0, but it
-cannot reach 0.
+Every write actor (`node.replica.write_actor`) has a share: how much it incremented, used, and gave to each other node.
+Only that actor writes it, so of two copies of a share the later one is right. A disk that may be a snapshot writes
+under a new actor, and so overwrites no share of the run that it has forgotten. It can spend that run's rights again,
+however. The value then shows the debt, and may be negative. Before cluster version 6, all actors of an incarnation
+write one share (`ids.share_of`).
+
+A node's rights survive a renewal of its actor, because they belong to its incarnation. They do not survive the loss of
+its disk: no node knows how many of them were used, so they cannot be decremented any more. The counter then never goes
+below 0, but it cannot reach 0.
 
 For another floor than 0, count above it: keep stock - 10 to have 10 left.
 
@@ -26,11 +30,11 @@ from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import Delta, Event, is_counter
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.errors import InsufficientRights, InvalidRequest
-from crdtkv.ids import Actor, incarnation_of, is_actor, renewals_of
+from crdtkv.ids import Actor, incarnation_of, is_actor, renewals_of, share_of
 
 
 class Share(NamedTuple):
-    """One node's share: the dot of its last change, all that it incremented and used, and its gifts by receiver."""
+    """One share: the dot of its last change, all that it incremented and used, and its gifts by receiver."""
 
     dot: Dot
     incremented: int
@@ -44,7 +48,7 @@ class Share(NamedTuple):
 
 
 class BoundedCounter:
-    """The shares by the incarnation to which they belong."""
+    """The shares by their names (`share_of`)."""
 
     type_tag: ClassVar[str] = "bcounter"
     operations: ClassVar[frozenset[str]] = frozenset(("increment", "decrement", "transfer"))
@@ -74,21 +78,19 @@ class BoundedCounter:
         return not self.shares
 
     def rights_of(self, actor: Actor) -> int:
-        """Return how much a node may decrement, under any actor of its incarnation."""
+        """Return how much a node may decrement, under any actor of its incarnation; a debt of others counts, too."""
         owner = incarnation_of(actor)
-        share = self.shares.get(owner)
-        own = share.incremented - share.used - sum(share.given.values()) if share else 0
-        return own + sum(other.given.get(owner, 0) for other in self.shares.values())
+        own = sum(share.incremented - share.used - sum(share.given.values()) for share in self._shares_of(owner))
+        return min(own + sum(other.given.get(owner, 0) for other in self.shares.values()), max(0, self.value))
 
     def holders(self) -> list[Actor]:
         """Return the incarnations that have rights, sorted."""
-        owners = {*self.shares, *(to for share in self.shares.values() for to in share.given)}
+        owners = {*map(incarnation_of, self.shares), *(to for share in self.shares.values() for to in share.given)}
         return [owner for owner in sorted(owners) if self.rights_of(owner) > 0]
 
     def givable(self, actor: Actor, to: Actor) -> int:
-        """Return how much a node may give another: its rights, up to the largest gift that its share can represent."""
-        share = self.shares.get(incarnation_of(actor))
-        given = share.given.get(incarnation_of(to), 0) if share else 0
+        """Return how much a node may give another: its rights, up to the largest gift that a share can represent."""
+        given = max((one.given.get(incarnation_of(to), 0) for one in self._shares_of(incarnation_of(actor))), default=0)
         return min(self.rights_of(actor), MAX_WHOLE - given)
 
     def dots(self) -> Iterable[Dot]:
@@ -107,10 +109,10 @@ class BoundedCounter:
     def merge(self, mine: CausalContext, other: Self, theirs: CausalContext) -> Self:
         """Take the later copy of each share."""
         merged = dict(self.shares)
-        for owner, share in other.shares.items():
-            held = merged.get(owner)
+        for name, share in other.shares.items():
+            held = merged.get(name)
             if held is None or held.age < share.age:
-                merged[owner] = share
+                merged[name] = share
         return type(self)(merged)
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
@@ -128,8 +130,8 @@ class BoundedCounter:
         """
         if seen is not None:
             raise InvalidRequest("a bcounter's operations take no context")
-        owner = incarnation_of(event.dot.actor)
-        share = self.shares.get(owner) or Share(event.dot, 0, 0, {})
+        owner, name = incarnation_of(event.dot.actor), share_of(event.dot.actor)
+        share = self.shares.get(name) or Share(event.dot, 0, 0, {})
         match operation, arguments:
             case "increment", [amount]:
                 share = share._replace(incremented=share.incremented + _checked(amount))
@@ -150,10 +152,11 @@ class BoundedCounter:
                 raise InvalidRequest(
                     f"a bcounter operation must be increment(int) or decrement(int), not {operation!r}"
                 )
-        if max(share.incremented, share.used, *share.given.values()) > MAX_WHOLE:
+        changed = BoundedCounter({**self.shares, name: share._replace(dot=event.dot)})
+        incremented = sum(one.incremented for one in changed._shares_of(owner))
+        if max(incremented, share.used, *share.given.values()) > MAX_WHOLE:
             raise InvalidRequest(f"a bcounter holds at most {MAX_WHOLE} per node")
-        shares = {**self.shares, owner: share._replace(dot=event.dot)}
-        return Delta(BoundedCounter(shares), context.with_dot(event.dot))
+        return Delta(changed, context.with_dot(event.dot))
 
     def without(self, dots: frozenset[Dot]) -> Self:
         """Return the counter itself: rights do not expire."""
@@ -164,7 +167,7 @@ class BoundedCounter:
         return None
 
     def to_wire(self) -> list[object]:
-        """Return `[actor, counter, incremented, used, [to, amount, …], actor, …]`, sorted by incarnation."""
+        """Return `[actor, counter, incremented, used, [to, amount, …], actor, …]`, sorted by share."""
         wire: list[object] = []
         for _, share in sorted(self.shares.items()):
             given = [part for pair in sorted(share.given.items()) for part in pair]
@@ -180,12 +183,15 @@ class BoundedCounter:
         last = ""
         for start in range(0, len(wire), 5):
             actor, counter, incremented, used, given = wire[start : start + 5]
-            owner = incarnation_of(actor) if type(actor) is str else ""
-            if owner <= last or not is_counter(counter) or not _is_amount(incremented) or not _is_amount(used):
+            name = share_of(actor) if type(actor) is str else ""
+            if name <= last or not is_counter(counter) or not _is_amount(incremented) or not _is_amount(used):
                 raise InvalidRequest("a share is an actor, sorted, a counter and two amounts")
-            shares[owner] = Share(Dot(actor, counter), incremented, used, _given_from_wire(given))
-            last = owner
+            shares[name] = Share(Dot(actor, counter), incremented, used, _given_from_wire(given))
+            last = name
         return cls(shares)
+
+    def _shares_of(self, owner: Actor) -> list[Share]:
+        return [share for name, share in self.shares.items() if incarnation_of(name) == owner]
 
     def _check_rights(self, owner: Actor, amount: int) -> None:
         available = self.rights_of(owner)

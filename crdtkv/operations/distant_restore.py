@@ -325,7 +325,7 @@ async def _changes_in(
         key, entry = parse_identity(identity), saved[identity]
         counter = client.bucket(key.bucket).bcounter(key.key)
         present = await counter.entry(consistency=level_for(client), timeout=RESTORE_S)
-        seen, has_value = present.context.seen, isinstance(entry.state, BoundedCounter) and entry.state.value
+        seen, has_value = present.context.seen, isinstance(entry.state, BoundedCounter) and entry.state.value > 0
         may_grant = since.has_intents and are_unrelated(seen, entry.context) and not granted_in(present.state)
         if has_value and (not seen or may_grant):
             changed[identity] = False

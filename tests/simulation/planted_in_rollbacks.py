@@ -1,5 +1,6 @@
 """Planted bugs of a data center that goes back to snapshots (`planted_bugs`)."""
 
+from crdtkv.node.replica import replica
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.write_actor import WriteActor
 from crdtkv.node.tombstone_gc.discarding import Discarding
@@ -14,6 +15,12 @@ from .traits import needs
 def rollback_taken_for_a_reboot():
     """A node that no witness has outlived continues its actors."""
     return replaced(WriteActor, "rebooted", lambda self, step, wall_ms: None)
+
+
+@needs(ROLLBACK, "clean snapshots, cut off", "lengthy")
+def share_overwritten_after_a_rollback():
+    """A new actor continues the share of its incarnation in a bounded counter."""
+    return replaced(replica, "with_own_share", lambda actor: actor)
 
 
 @needs(ROLLBACK, "collection")
@@ -38,6 +45,7 @@ def empty_disk_filled_by_a_suspect():
 #: Bug: within how many seeds it must be found.
 BUGS_OF_ROLLBACKS = {
     rollback_taken_for_a_reboot: 100,
+    share_overwritten_after_a_rollback: 100,
     overtaken_bucket_kept: 100,
     write_after_a_rollback_discarded: 100,
     empty_disk_filled_by_a_suspect: 200,

@@ -99,7 +99,8 @@ class EntryPages:
         notes = store.scan_keys(rows.tombstone_row(first), rows.tombstone_row(last), limit)
         if len(notes) == limit:
             return digests
-        noted, actor = {rows.storage_key_in(row) for row in notes}, replica.actor.encode()
+        noted = {rows.storage_key_in(row) for row in notes}
+        actor, of_counters = [name.encode() for name in replica.write_actor.forms]
         # Without its patches, the row of a large entry has another digest.
         stored = dict(store.scan_unpatched(rows.data_row(first), rows.data_row(last), limit))
         rest: list[Any] = []
@@ -107,7 +108,8 @@ class EntryPages:
             storage_key = item[0]
             row = rows.data_row(storage_key)
             encoded = stored.get(row, b"")
-            is_simple = digest_of(storage_key, encoded) == item[1] and storage_key not in noted and actor not in encoded
+            is_own = actor in encoded or of_counters in encoded
+            is_simple = digest_of(storage_key, encoded) == item[1] and storage_key not in noted and not is_own
             if not is_simple or is_kept(storage_key):
                 rest.append(item)
                 continue

@@ -34,7 +34,7 @@ from crdtkv.crdt.renewal import renewal_of
 from crdtkv.crdt.visibility import bytes_at, seen_at
 from crdtkv.errors import Overloaded, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
-from crdtkv.ids import Actor, actor_name, parse_identity, type_in
+from crdtkv.ids import Actor, actor_name, parse_identity, type_in, with_own_share
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.conflicts import Conflicts
@@ -182,6 +182,8 @@ class Replica:
         before = entries.held(storage_key)
         stored = before.entry or entries.get(storage_key) or Entry.empty(key.type_tag)
         actor = self._write_actor.unreserved_name_for(storage_key, stored.context, self._step.now.wall_ms)
+        if key.type_tag in EXCLUSIVE and self._cluster.features.rollbacks and not stored.context.highest(actor):
+            actor = with_own_share(actor)
         if ttl_ms is None:
             operation, ttl_ms = self.renewal(stored, observed)
         write, merged = self.prepare(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
@@ -588,7 +590,8 @@ class Replica:
         """Drop an entry, and with it the key's dot counters: new keys need an actor that has none of them."""
         shard = self._cluster.shards.shard_of(storage_key)
         encoded = self.entries.drop(shard, storage_key, int.from_bytes(digest, "big"))
-        if self.actor.encode() in encoded and Entry.from_bytes(encoded).context.highest(self.actor):
+        named = [name for name in self._write_actor.forms if name.encode() in encoded]
+        if named and any(map(Entry.from_bytes(encoded).context.highest, named)):
             self.renew_actor()
         self._write_actor.dropped(storage_key)
 

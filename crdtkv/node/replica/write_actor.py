@@ -32,7 +32,7 @@ from collections.abc import Callable
 from typing import Final
 
 from crdtkv.causality.context import CausalContext
-from crdtkv.ids import Actor, actor_name, is_shared, renewals_of, shared_actor_name
+from crdtkv.ids import Actor, actor_name, is_shared, renewals_of, shared_actor_name, with_own_share
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
@@ -75,6 +75,11 @@ class WriteActor:
         self._load()
         if not is_mine:
             self._forget_all()
+
+    @property
+    def forms(self) -> tuple[Actor, Actor]:
+        """The names under which new keys are written: `name`, and its form in bounded counters."""
+        return self.name, with_own_share(self.name)
 
     @property
     def continued_from(self) -> int:

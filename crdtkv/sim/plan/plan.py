@@ -95,6 +95,11 @@ class Plan:
         return sum((one.kind in single) + 2 * (one.kind in whole) for one in self.incidents)
 
     @property
+    def is_rolled_back(self) -> bool:
+        """Whether a whole data center goes back to snapshots."""
+        return any(one.kind == DATACENTER_ROLLED_BACK for one in self.incidents)
+
+    @property
     def awaits_restore(self) -> bool:
         """Whether the configuration has `await_restore` once the cluster runs."""
         return "archive" in self.switches and len(self.datacenters) > 1
@@ -195,7 +200,7 @@ class Plan:
         has_usual_calls = not shape.users and _focus(plan).workload is None
         may_collect = (shape.datacenters == 1 and has_usual_calls) or _focus(plan).collects
         plan = _with_procedures_in_order(_with_grace(_collecting(plan)) if may_collect else plan)
-        return _with_scans_and_moves(_with_big_collection(_with_uses(plan)))
+        return _with_stock(_with_scans_and_moves(_with_big_collection(_with_uses(plan))))
 
     def to_json(self) -> str:
         """Return the whole plan, to be stored and replayed."""
@@ -279,7 +284,7 @@ def _collecting(plan: Plan) -> Plan:
         return plan
     is_alone = plan.shape.datacenters == 1
     middle_s, pause_s = plan.seconds / 2, random.uniform(18, 30) if is_alone else random.uniform(38, 48)
-    if any(one.kind == DATACENTER_ROLLED_BACK for one in plan.incidents):
+    if plan.is_rolled_back:
         pause_s += 20  # so that the collection is over by the rollback
 
     def later(at_s: float) -> float:
@@ -445,6 +450,19 @@ def _with_scans_and_moves(plan: Plan) -> Plan:
         *draw_moves(Random(f"moves {plan.seed}"), plan.datacenters, plan.shape.clients, plan.seconds),
     ]
     return replace(plan, calls=tuple(sorted((*plan.calls, *more), key=lambda call: call.at_s)))
+
+
+def _with_stock(plan: Plan) -> Plan:
+    """Let a data center that is rolled back write a bounded counter before its snapshots, after them, and once back."""
+    random, calls = Random(f"stock {plan.seed}"), [*plan.calls]
+    for one in plan.incidents:
+        if one.kind == DATACENTER_ROLLED_BACK:
+            back_s = one.at_s + one.for_s
+            for first_s, last_s in 3 * [(0, one.at_s), (one.at_s, back_s), (back_s, min(back_s + 6, plan.seconds))]:
+                at_s, kind = round(random.uniform(first_s, last_s), 4), random.choice(("increment", "decrement"))
+                amount = random.randint(1, 6 if kind == "increment" else 3)
+                calls.append(Call(at_s, 0, one.target, kind, "bcounter", "stock", amount, "LOCAL_QUORUM", False))
+    return replace(plan, calls=tuple(sorted(calls, key=lambda call: call.at_s))) if plan.is_rolled_back else plan
 
 
 def _changed(mine: Any, default: Any) -> str:

@@ -133,7 +133,7 @@ class Run:
         history.sort(key=lambda operation: operation.began)
         monitors.coverage.take_history(history, made)
         monitors.coverage.counts.update(pairs_of(self.cluster.users.features))
-        violations = [*judge(history, plan.lost_disks, made), *self.cluster.users.violations()]
+        violations = [*judge(history, plan.lost_disks, made, plan.is_rolled_back), *self.cluster.users.violations()]
         for client in self.cluster.clients:
             violations += client.guarding.violations(history, made, monitors.retrying.dots_of)
         if plan.has_good_clocks:

@@ -12,6 +12,9 @@ from crdtkv.backup.leftovers import leftovers_in
 from crdtkv.backup.listed_keys import UncheckedPages
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restoring import Restore
+from crdtkv.causality.context import CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.crdt.bounded_counter import BoundedCounter, Share
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.ring.shards import Placement
@@ -383,3 +386,11 @@ async def test_a_bounded_counter_that_lacks_a_decrement_is_listed(spent):
     earlier, later = await versions_of("bcounter", ("increment", 7), ("decrement", spent))
     async with crdtkv.embedded() as kv:
         assert [await set_aside_by_restore(kv, saved) for saved in (earlier, later)] == [0, 1]
+
+
+async def test_a_bounded_counter_with_a_debt_is_listed_and_stays_at_zero():
+    actor = "eu-1.00000000000000aa+1"
+    owing = Entry(BoundedCounter({actor: Share(Dot(actor, 1), 0, 2, {})}), CausalContext(cloud=[Dot(actor, 1)]))
+    async with crdtkv.embedded() as kv:
+        assert await doubts_of_restore(kv, [(identity_of("default", "bcounter", "k"), owing)]) == ["k"]
+        assert await kv.bcounter("k").value() == 0

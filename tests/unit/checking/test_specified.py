@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from crdtkv.checking.history import Context, Operation
+from crdtkv.checking import rights
+from crdtkv.checking.history import Context, Operation, by_key
 from crdtkv.checking.specification.operation import Operation as Made
 from crdtkv.checking.verdict import judge
 
@@ -216,3 +217,20 @@ def test_what_removes_has_met_what_a_quorum_had(seen: str, broken: list[str]) ->
     for operation in world.history:
         operation.reads = operation.writes = 2
     assert world.read([] if seen else [True], {"a": [1], "b": [1]}) == broken
+
+
+def test_after_a_rollback_a_bounded_counter_is_below_zero_by_at_most_what_was_spent_again() -> None:
+    old, new = "eu-1.00000000000000aa", "eu-1.00000000000000aa+5"
+    first = frozenset([(old, 1)])
+    made = {
+        (old, 1): Made((old, 1), 10, "increment", (3,), frozenset(), frozenset(), None),
+        (old, 2): Made((old, 2), 20, "decrement", (3,), first, first, None),
+        (new, 1): Made((new, 1), 30, "decrement", (2,), first, first, None),
+    }
+
+    def is_right(value: int, is_rolled_back: bool) -> bool:
+        context = {old: [2], new: [1]}
+        read = Operation("c", "eu", "final", "bcounter", KEY, 1.0, 2.0, outcome="ok", values=[value], context=context)
+        return not [*rights.check(*by_key([read]), made, is_rolled_back)]
+
+    assert [is_right(-2, True), is_right(-3, True), is_right(-2, False)] == [True, False, False]

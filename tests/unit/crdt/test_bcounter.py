@@ -9,7 +9,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.errors import InsufficientRights, InvalidRequest
-from crdtkv.ids import actor_name
+from crdtkv.ids import actor_name, shared_actor_name, with_own_share
 from tests.unit.crdt.acting import act, everywhere
 
 EMPTY = Entry.empty("bcounter")
@@ -112,6 +112,28 @@ def test_of_two_copies_of_a_share_the_one_under_the_later_name_is_right() -> Non
     newer = act(new, (A + "-10", 1), "decrement", 1)
     assert value(everywhere(old, new)) == 6
     assert value(everywhere(newer, new, old)) == 5
+
+
+def test_actors_with_their_own_shares_add_up_and_pool_their_rights() -> None:
+    snapshot = act(EMPTY, (A, 1), "increment", 10)
+    lost = act(snapshot, (A + "-3", 1), "increment", 5)
+    again = act(snapshot, (with_own_share(A + "-7"), 1), "decrement", 2)
+    merged = Entry.from_bytes(everywhere(lost, again).to_bytes())
+    assert (value(merged), rights(merged, A, A + "+9"), merged.state.holders()) == (13, [13, 13], [A])
+    assert rights(act(merged, (A + "+7", 2), "transfer", 13, B), A, B) == [0, 13]
+
+
+@pytest.mark.parametrize("actor", [A, shared_actor_name("eu-1", 0xAA, 4)])
+def test_the_first_and_the_shared_actor_keep_the_share_of_their_incarnation(actor: str) -> None:
+    assert with_own_share(actor) == actor
+
+
+def test_rights_that_were_spent_twice_are_a_debt_which_increments_repay_first() -> None:
+    snapshot = act(EMPTY, (A, 1), "increment", 3)
+    owing = everywhere(act(snapshot, (A, 2), "decrement", 3), act(snapshot, (A + "+1", 1), "decrement", 2))
+    assert value(owing) == -2
+    assert rights(act(owing, (B, 1), "increment", 1), B) == [0]
+    assert rights(act(owing, (B, 1), "increment", 5), B) == [3]
 
 
 def test_another_incarnation_has_no_rights_of_the_one_that_was_lost() -> None:

@@ -8,14 +8,17 @@ import pytest
 
 from crdtkv.archive.accounting import Report, Round
 from crdtkv.archive.ledger import Ledger
+from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
 from crdtkv.node.geo_replication.archive_feed import DOUBT_MAX_S
 from crdtkv.node.kernel.events import Received
 from crdtkv.node.replica.write_actor import REBOOT_ACTORS_MAX
+from crdtkv.ring.token import storage_key_of
+from crdtkv.storage import rows
 from crdtkv.wire.client_messages import MutateRequest
 from tests.unit.node.several_nodes import CLIENT
 from tests.unit.node.test_old_copy import snapshot
-from tests.unit.node.two_datacenters import NAMES, World
+from tests.unit.node.two_datacenters import NAMES, STOCK, World
 
 VISITS, US = identity_of("default", "counter", "visits"), NAMES[3:]
 
@@ -87,6 +90,60 @@ def test_a_data_center_that_went_back_reuses_no_dot_and_is_exposed_by_the_other(
     world.settle(15)
     assert all(world.cores[name].parts.replica.incarnation != world.incarnations[name] for name in US)
     assert {world.stored(name, VISITS).state.value for name in NAMES} == {reboots + 5}
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["stopped", "running"])
+@pytest.mark.parametrize(("operation", "value"), [("increment", 7), ("decrement", -1)])
+def test_a_data_center_that_went_back_overwrites_nothing_in_a_bounded_counter(is_running, operation, value):
+    world = Machines(geo={"compare_interval_s": 2})
+    world.do("increment", 10, "us-1", "ALL")
+    copies = world.copies(US)
+    for copy in copies.values() if is_running else ():
+        copy.put(rows.POWER_LOSS, rows.IS_NEW)
+        copy.commit()
+    world.do("decrement", 10, "us-1", "ALL")
+    world.do("increment", 3, "us-1", "ALL")
+    world.is_cut = True
+    world.restart(US, copies)
+    assert repr(world.do(operation, 4, "us-1", "LOCAL_ALL")) == "ok"
+    world.is_cut = False
+    world.settle(8)
+    assert {world.counter(name).value for name in NAMES} == {value}
+
+
+def test_rights_outlast_reboots_without_the_link():
+    world = Machines()
+    world.is_cut = True
+    for _ in range(2):
+        world.do("increment", 2, "us-1", "LOCAL_ALL")
+        world.restart(US)
+    assert repr(world.do("decrement", 1, "us-1", "LOCAL_ALL")) == "ok"
+    assert repr(world.do("decrement", 3, "us-2", "LOCAL_ALL")) == "ok"
+    assert (world.counter("us-3").value, world.rights("us-3")) == (0, {})
+
+
+def test_the_actor_of_a_share_is_not_used_again_once_its_counter_has_left_the_node():
+    world = Machines()
+    world.restart(US)
+    first = world.do("increment", 1, "us-1").answer
+    replica, storage_key = world.cores["us-1"].parts.replica, storage_key_of(STOCK)
+    digest = digest_of(storage_key, replica.entries.encoded(storage_key))
+    assert replica.release(storage_key, digest)
+    second = world.do("increment", 1, "us-1").answer
+    assert (second.actor, second.counter) != (first.actor, first.counter)
+
+
+def test_before_version_6_a_new_actor_writes_the_share_of_its_incarnation():
+    world = Machines()
+    world._topologies = {name: replace(one, cluster_version=5) for name, one in world._topologies.items()}
+    world.restart(NAMES)
+    world.do("increment", 1, "us-1")
+    world.stores["us-1"].put(rows.POWER_LOSS, rows.IS_NEW)
+    world.stores["us-1"].commit()
+    world.stores["us-1"].sync()
+    world.restart(["us-1"])
+    world.do("increment", 1, "us-1")
+    assert (len([*world.stored("us-1").context.actors()]), len(world.counter("us-1").shares)) == (2, 1)
 
 
 def test_a_second_rollback_to_the_same_snapshots_is_exposed_too():
