@@ -10,13 +10,13 @@ TIMED_UNITS := tests/contract tests/unit $(PURE_UNITS:%=--ignore=%)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units test-oracle check docs bench wheel wheel-debian sbom release lock night night-check clean
+.PHONY: demo test test-long test-timed test-pure test-long-timed test-long-pure test-long-units check docs bench wheel wheel-debian sbom release lock night night-check clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
 
 # Tests start hundreds of processes, which must not each compile the package.
-test test-long test-timed test-pure test-long-timed test-long-pure test-oracle night: export PYTHONDONTWRITEBYTECODE :=
+test test-long test-timed test-pure test-long-timed test-long-pure night: export PYTHONDONTWRITEBYTECODE :=
 # Tests on sockets and processes often wait. The pure tests, which depend on no timing, use that time at the lowest priority.
 test: $(VENV)/.for-test            ## run the fast, deterministic tests, or pytest with PYTEST_ARGS
 ifdef PYTEST_ARGS
@@ -41,12 +41,6 @@ test-timed test-long-timed: $(VENV)/.for-test
 test-pure test-long-pure: $(VENV)/.for-test
 	output=$$(nice -n 19 $(PYTEST) --durations=10 -m '$(MARKED)' $(PURE_UNITS) $(PURE_TESTS) 2>&1); \
 	  status=$$?; printf '\n%s\n' "$$output"; exit $$status
-
-test-oracle: $(VENV)/.for-test
-	export CRDTKV_NIGHT=1; status=0; \
-	  $(PYTEST) -n2 tests/simulation/test_recovery.py || status=1; \
-	  $(BIN)/python -m tests.simulation.recovery --runs 300 || status=1; \
-	  $(BIN)/python -m tests.simulation.gateway --runs 200 && exit $$status
 
 check: $(VENV)/.for-dev            ## style, types, import rules
 	$(BIN)/ruff check .
@@ -97,13 +91,14 @@ OLDEST_PYTHON = $(shell sed -n 's/^requires-python = ">=\(.*\)"/\1/p' pyproject.
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --python-version $(OLDEST_PYTHON) --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
-# An interrupted pass repeats the command that was running, so stages share one only to save time: the oracle
-# uses the CPU that `kubernetes` and `benchmarks` leave idle, and `compiled` builds the wheel for the containers.
+# An interrupted pass repeats the command that was running, so each stage has its own, except that `compiled` builds
+# the wheel for the containers. Fresh seeds come early: they fail most often, and a fix begins a new pass.
 NIGHT_COMMANDS = 'env -u CRDTKV_NIGHT .ci/run tools' \
+  '$(BIN)/python -m tests.simulation.recovery --runs 300' '$(BIN)/python -m tests.simulation.gateway --runs 200' \
+  '$(PYTEST) tests/simulation/test_recovery.py' \
   $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
-  'env -u CRDTKV_NIGHT .ci/run tools kubernetes benchmarks oracle' \
   'env -u CRDTKV_NIGHT .ci/run tools compiled containers' \
-  $(foreach stage,services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
+  $(foreach stage,kubernetes benchmarks services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
 night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: fresh seeds, planted bugs, deep tests
 	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) $(NIGHT_COMMANDS)
