@@ -24,7 +24,8 @@ def writes_for(
     """Return the writes to a key that was read as `present`, with the content `now` (see `Verdict.rewritten`)."""
     if not wanted.parts:
         if ref.type_tag == "bcounter":
-            return [Write((), "decrement" if present.value > 0 else "increment", [abs(present.value)])]
+            value = present.value or 0
+            return [Write((), "decrement" if value > 0 else "increment", [abs(value)])]
         return [Write((), "delete", [], is_causal=TYPES[ref.type_tag].takes_context)]
     plan = Plan(present, 0, wanted.cutoff, now.cutoff, ref.changes_several, replaces=True)
     changed = wanted.differences(now) | rewritten

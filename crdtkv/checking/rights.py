@@ -12,7 +12,6 @@ from itertools import combinations
 from crdtkv.checking.history import Dot, KeyHistory, dots_of
 from crdtkv.checking.specification.operation import Operation as Made
 from crdtkv.checking.violation import Violation
-from crdtkv.ids import incarnation_of, renewals_of
 
 _SPENDING = frozenset(("decrement", "transfer"))
 
@@ -28,7 +27,7 @@ def check(key: KeyHistory, made: Mapping[Dot, Made], is_rolled_back: bool = Fals
     for dot in sorted({dot for final in key.finals for dot in dots_of(final.context)}):
         spent = made.get(dot)
         if spent is not None and spent.name in _SPENDING:
-            owner = incarnation_of(dot[0])
+            owner = _owner(dot[0])
             had = sum(_change(made[held], owner) for held in spent.held if held in made)
             if spent.arguments[0] > had:
                 yield Violation("rights", f"{owner} had rights for {had}, and used more: {spent}")
@@ -39,18 +38,28 @@ def _spent_again(dots: Iterable[Dot], made: Mapping[Dot, Made]) -> int:
     spent = [made[dot] for dot in dots if dot in made and made[dot].name in _SPENDING]
     concurrent = {
         later.dot: later.arguments[0]
-        for one, later in combinations(sorted(spent, key=lambda one: (renewals_of(one.dot[0]), one.dot[1])), 2)
-        if incarnation_of(one.dot[0]) == incarnation_of(later.dot[0]) and one.dot not in later.held
+        for one, later in combinations(sorted(spent, key=lambda one: (_renewals(one.dot[0]), one.dot[1])), 2)
+        if _owner(one.dot[0]) == _owner(later.dot[0]) and one.dot not in later.held
     }
     return sum(concurrent.values())
 
 
 def _change(one: Made, owner: str) -> int:
     """Return by how much an operation changes the rights of an incarnation."""
-    is_own = incarnation_of(one.dot[0]) == owner
+    is_own = _owner(one.dot[0]) == owner
     amount: int = one.arguments[0]
-    if one.name == "transfer" and incarnation_of(one.arguments[1]) == owner:
+    if one.name == "transfer" and _owner(one.arguments[1]) == owner:
         return amount
     if not is_own:
         return 0
     return -amount if one.name in _SPENDING else amount
+
+
+def _owner(actor: str) -> str:
+    """Return an actor's incarnation, without its renewals."""
+    node, _, incarnation = actor.rpartition(".")
+    return f"{node}.{incarnation.replace('+', '-').partition('-')[0]}"
+
+
+def _renewals(actor: str) -> int:
+    return int(actor[len(_owner(actor)) + 1 :] or 0)

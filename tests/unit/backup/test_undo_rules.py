@@ -1,11 +1,16 @@
 """An undo beside writes that have not seen the damage."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from crdtkv.backup.undo_content import content_at
 from crdtkv.backup.undo_rules import History, reverted
+from crdtkv.backup.undo_writes import writes_for
+from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.crdt.bounded_counter import BoundedCounter, Share
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name
@@ -69,3 +74,13 @@ def test_a_change_of_an_expiry_that_the_key_hides_is_listed(was_s, became_s):
     good = after(session(), EU, 11, "add", b"\x03", ttl_s=was_s)
     bad = after(good, EU, 20, "add", b"\x03", ttl_s=became_s)
     assert "member 3: its own expiry was" in verdict_after_an_add(good, bad).kept
+
+
+@pytest.mark.parametrize(("used", "operation"), [(1, "decrement"), (5, "increment")])
+def test_a_bounded_counter_that_did_not_exist_is_brought_to_zero_from_either_side(used, operation):
+    state = BoundedCounter({EU: Share(Dot(EU, 1), 3, used, {})})
+    now, nothing = (
+        content_at(one, 100) for one in (Entry(state, CausalContext(cloud=[Dot(EU, 1)])), Entry.empty("bcounter"))
+    )
+    (write,) = writes_for(SimpleNamespace(type_tag="bcounter"), state, now, nothing, set())
+    assert (write.operation, write.arguments) == (operation, [2])

@@ -3,6 +3,7 @@
 import json
 from dataclasses import replace
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
 from crdtkv.node.geo_replication.archive_feed import DOUBT_MAX_S
 from crdtkv.node.kernel.events import Received
+from crdtkv.node.replica.entry_pages import EntryPages
 from crdtkv.node.replica.write_actor import REBOOT_ACTORS_MAX
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -21,6 +23,7 @@ from tests.unit.node.test_old_copy import snapshot
 from tests.unit.node.two_datacenters import NAMES, STOCK, World
 
 VISITS, US = identity_of("default", "counter", "visits"), NAMES[3:]
+NO_TREES = SimpleNamespace(is_built=lambda shard: False, is_building=lambda shard: False)
 
 
 class Machines(World):
@@ -128,6 +131,8 @@ def test_the_actor_of_a_share_is_not_used_again_once_its_counter_has_left_the_no
     first = world.do("increment", 1, "us-1").answer
     replica, storage_key = world.cores["us-1"].parts.replica, storage_key_of(STOCK)
     digest = digest_of(storage_key, replica.entries.encoded(storage_key))
+    pages = EntryPages(world.cores["us-1"].parts.kernel, replica, replica.entries.store, NO_TREES)
+    assert pages.release(0, [[storage_key, digest]], lambda _: False) == [[storage_key, digest]]
     assert replica.release(storage_key, digest)
     second = world.do("increment", 1, "us-1").answer
     assert (second.actor, second.counter) != (first.actor, first.counter)
