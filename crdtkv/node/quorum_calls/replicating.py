@@ -18,6 +18,7 @@ from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.quorum.level import majority
 from crdtkv.quorum.tally import Outcome, Tally, tally_of
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ApplyEntries, ReplicaWritten, WriteReplica
@@ -129,9 +130,13 @@ class ReplicateCall(Call):
         self._settle_as_failed()
         self.end()
 
+    def outcome(self) -> Outcome:
+        """Return whether enough replicas have stored the entries, or still can."""
+        return self._tally.outcome
+
     def progress(self) -> None:
         """Settle if the outcome is known, and end if no further answer matters."""
-        outcome = self._tally.outcome
+        outcome = self.outcome()
         if outcome is Outcome.REACHED and not self._is_settled:
             self._is_settled = True
             self.succeeded()
@@ -163,6 +168,9 @@ class ApplyCall(ReplicateCall):
     All entries go in one message, and are acknowledged together (`ApplyEntries`). An entry that this node has just
     merged is sent as it is stored now, with the digest of the entry that it was merged into: a replica that holds that
     very entry stores the result unread, as it does with the writes of a coordinator here (`Replica.receive`).
+
+    A change of the ring waits only for the calls of home replicas (`Calls.has_outdated`). Any other node's call may
+    reach the old replicas after they were compared, so it also needs a quorum of the ring in which it ends.
     """
 
     def __init__(
@@ -173,6 +181,9 @@ class ApplyCall(ReplicateCall):
         counted = [name for name in alive if name in homes.counted and name not in cluster.uncounted]
         super().__init__(kernel, local, tally_of(counted, required, homes.joint(required)), cluster.node in homes.nodes)
         self._homes = homes
+        self._epoch = cluster.epoch
+        self._needs_all = required > majority(len(homes.before))
+        self._holders: set[str] = set()
         self._then = then
         self._failed = failed
         self._keys: list[PlacedKey] = []
@@ -213,7 +224,25 @@ class ApplyCall(ReplicateCall):
     def answered(self, replica: str, message: Message) -> None:
         """Count the acknowledgment of a replica."""
         if replica in self._waiting and isinstance(message, ReplicaWritten):
+            self._holders.add(replica)
             self.stored(replica)
+
+    def outcome(self) -> Outcome:
+        """Return the outcome under the ring in which the call began and, if necessary, under the present one."""
+        cluster, outcome = self._cluster, self._tally.outcome
+        is_final = self._epoch == cluster.epoch or self._is_settled or cluster.node in self._homes.nodes
+        if is_final or outcome is not Outcome.REACHED or self._is_quorum_now(self._holders):
+            return outcome
+        return Outcome.PENDING if self._is_quorum_now(self._holders | self._waiting) else Outcome.IMPOSSIBLE
+
+    def _is_quorum_now(self, replicas: set[str]) -> bool:
+        counted = replicas.difference(self._cluster.uncounted)
+        homes = {self._cluster.homes(key.shard) for key in self._keys}
+        groups = [group for one in homes for group in (one.before, one.after) if group]
+        return all(
+            len(counted.intersection(group)) >= (len(group) if self._needs_all else majority(len(group)))
+            for group in groups
+        )
 
     def refused(self, replica: str, code: str) -> None:
         """Note a replica that is `unable`."""

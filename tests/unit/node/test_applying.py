@@ -11,13 +11,15 @@ from crdtkv.crdt.causal import Event as Made
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.kernel.events import Received, StreamMessage
+from crdtkv.ring.changes import requested, ring_after
 from crdtkv.ring.token import storage_key_of
+from crdtkv.ring.topology import JOINT
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import APPLY_WIDTH, ApplyEntries, MembersPush, Refusal, ReplicaWritten, WriteReplica
 from tests.unit.node.playing import OPERATIONS, Playing, check_that_adopting_is_merging, every_mixture
-from tests.unit.node.several_nodes import WALL_MS, Cluster, config
+from tests.unit.node.several_nodes import KEY, WALL_MS, Cluster, Ring, config
 
 QUIET = {"interval_s": 3600, "rebuild_s": 3600, "read_share": 0}
 US = actor_name("us-1", 7)
@@ -223,3 +225,46 @@ def test_a_confirmation_names_the_rows() -> None:
     ((datacenter, node, payload),) = cluster.bus
     assert (datacenter, node) == ("us", "us-1")
     assert decode_frame(payload).messages == [Confirm("eu", US, [1, 2])]
+
+
+class Changing(Receiving, Ring):
+    """eu with five nodes, in which the proposal that ends a joint phase is late."""
+
+    def __init__(self):
+        self.phases, self.is_compared = [], False
+        Cluster.__init__(self, config(5, ("eu", "us")))
+        self._handles = 0
+
+    def proposed(self, proposal):
+        if self.topology.phase == JOINT and not proposal.wanted.phase:
+            self.is_compared = True
+            return []
+        return super().proposed(proposal)
+
+
+@pytest.mark.parametrize("is_third_up", [True, False])
+def test_a_node_that_is_no_replica_needs_a_majority_of_the_ring_that_has_begun_meanwhile(is_third_up) -> None:
+    cluster = Changing()
+    leaving, second, third = cluster.homes
+    after = ring_after(requested(cluster.topology, "leave", leaving)).replicas_of(0, 3)
+    (outsider,) = {*cluster.names} - {leaving, *after}
+    cluster.loses = lambda sender, receiver, message: sender == outsider and isinstance(message, ApplyEntries)
+    handle = cluster.receive(outsider, (KEY, entry := put(b"\x01")))
+    (number,) = cluster.cores[outsider].parts.kernel.calls._calls
+    cluster.change("leave", leaving)
+    cluster.run(2)
+    assert cluster.is_compared
+
+    def arrives_at(name):
+        request = ApplyEntries(number, [KEY, entry.to_bytes(), b"", 0])
+        cluster.handle(name, Received(outsider, cluster.topology.epoch, [request]))
+
+    arrives_at(leaving)
+    arrives_at(second)
+    assert (sorted(cluster.holders()), cluster.applied(handle)) == (sorted([leaving, second]), None)
+    if is_third_up:
+        arrives_at(third)
+    else:
+        cluster.stop(third)
+        cluster.flow()
+    assert cluster.applied(handle) is is_third_up
