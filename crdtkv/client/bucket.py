@@ -380,7 +380,7 @@ class Bucket(Keys[V], Container):
         return Lock(self._scope.ref("register", name), ttl, wait, timeout)
 
     def bcounter(self, name: str | bytes) -> BoundedCounterHandle:
-        """Return a handle to a bounded counter: it never goes below 0."""
+        """Return a handle to a bounded counter: it refuses to go below 0."""
         return BoundedCounterHandle(self._at("bcounter", name))
 
     def big_set(self, name: str | bytes, of: Codec[M] = CBOR) -> BigSet[M]:

@@ -146,7 +146,7 @@ class CounterHandle(Handle[int]):
 
 
 class BoundedCounterHandle(Handle[int]):
-    """A bounded counter (`bcounter`): it never goes below 0, cannot be deleted, and takes no `ttl`."""
+    """A bounded counter (`bcounter`): it refuses to go below 0, cannot be deleted, and takes no `ttl`."""
 
     async def value(self, *, consistency: Level = None, timeout: float | None = None) -> int:
         """Return the value of the counter: the sum of the rights of all nodes of all data centers."""

@@ -78,15 +78,12 @@ class BoundedCounter:
         return not self.shares
 
     def rights_of(self, actor: Actor) -> int:
-        """Return how much a node may decrement, under any actor of its incarnation; a debt of others counts, too."""
-        owner = incarnation_of(actor)
-        own = sum(share.incremented - share.used - sum(share.given.values()) for share in self._shares_of(owner))
-        return min(own + sum(other.given.get(owner, 0) for other in self.shares.values()), max(0, self.value))
+        """Return how much a node may decrement, under any actor of its incarnation; below 0 for a debt."""
+        return self._rights().get(incarnation_of(actor), 0)
 
     def holders(self) -> list[Actor]:
         """Return the incarnations that have rights, sorted."""
-        owners = {*map(incarnation_of, self.shares), *(to for share in self.shares.values() for to in share.given)}
-        return [owner for owner in sorted(owners) if self.rights_of(owner) > 0]
+        return sorted(owner for owner, rights in self._rights().items() if rights > 0)
 
     def givable(self, actor: Actor, to: Actor) -> int:
         """Return how much a node may give another: its rights, up to the largest gift that a share can represent."""
@@ -189,6 +186,21 @@ class BoundedCounter:
             shares[name] = Share(Dot(actor, counter), incremented, used, _given_from_wire(given))
             last = name
         return cls(shares)
+
+    def _rights(self) -> dict[Actor, int]:
+        """Return the rights by incarnation. Debts hold back those of the first in order, so that all nodes agree."""
+        rights: dict[Actor, int] = {}
+        for name, share in self.shares.items():
+            owner = incarnation_of(name)
+            rights[owner] = rights.get(owner, 0) + share.incremented - share.used - sum(share.given.values())
+            for to, amount in share.given.items():
+                rights[to] = rights.get(to, 0) + amount
+        debt = -sum(amount for amount in rights.values() if amount < 0)
+        for owner in sorted(rights) if debt else ():
+            held_back = min(debt, max(0, rights[owner]))
+            rights[owner] -= held_back
+            debt -= held_back
+        return rights
 
     def _shares_of(self, owner: Actor) -> list[Share]:
         return [share for name, share in self.shares.items() if incarnation_of(name) == owner]

@@ -134,6 +134,8 @@ def test_rights_that_were_spent_twice_are_a_debt_which_increments_repay_first() 
     assert value(owing) == -2
     assert rights(act(owing, (B, 1), "increment", 1), B) == [0]
     assert rights(act(owing, (B, 1), "increment", 5), B) == [3]
+    repaid = everywhere(act(owing, (B, 1), "increment", 3), act(owing, (C, 1), "increment", 3))
+    assert (value(repaid), rights(repaid, B, C)) == (4, [1, 3])
 
 
 def test_another_incarnation_has_no_rights_of_the_one_that_was_lost() -> None:
