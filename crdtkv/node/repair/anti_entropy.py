@@ -21,6 +21,7 @@ from collections.abc import Callable
 from crdtkv.config.model import RepairConfig
 from crdtkv.errors import InsufficientStorage
 from crdtkv.merkle.forest import MerkleForest
+from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.pace import REPAIR_SHARE, Job
 from crdtkv.node.repair.copying import FIRST_PAGE_ROWS, MERGED, Copying, LocalRoute, arrivals_in
@@ -34,7 +35,7 @@ from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.bulk_messages import PAGE_ROWS, FillPage
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import GiveEntries
+from crdtkv.wire.node_messages import GiveEntries, LeafRequest, Refusal
 
 #: The shards of one exchange, and its other bounds: between two replicas no entry is too large.
 SHARDS_PER_EXCHANGE = 1024
@@ -173,6 +174,9 @@ class AntiEntropy(Scheduled):
         Raises:
             CrdtkvError: it is malformed.
         """
+        if isinstance(request, LeafRequest) and self._cluster.shards.placement_of(request.shard) is None:
+            self._step.effects.send(node, Refusal(request.id, MOVED, []))  # its buckets have gone since the roots
+            return
         if isinstance(request, FillPage):
             self.expect_pages(request.next_within_ms / 1000)
             request = GiveEntries(request.id, request.shard, request.entries)

@@ -154,7 +154,8 @@ class ReplicaWrites:
         """Store an entry for an absent home replica."""
         key = self._keys.from_peer(request.identity)
         if self._cluster.ring.topology.node(request.target) is None:
-            raise ProtocolError(f"a hint for {request.target!r:.80}, which is not in the ring")
+            self._step.effects.send(node, Refusal(request.id, MOVED, []))  # it has left since the write began
+            return
         entry = Entry.from_replica(request.entry, key.type_tag)
         self._local.accept_hint(key, request.target, entry, request.is_unsent)
         self._operations.note(request.record)

@@ -12,7 +12,7 @@ from crdtkv.ring.topology import FILLING, JOINT, RingNode
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, RingRequest, StatusReply
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import Refusal, ReplicaEntry, WriteReplica
+from crdtkv.wire.node_messages import KeepHint, LeafRequest, Refusal, ReplicaEntry, WriteReplica
 from tests.unit.node.several_nodes import CLIENT, KEY, Ring, is_write
 
 STOCK = identity_of("default", "bcounter", "stock")
@@ -99,6 +99,17 @@ def test_a_former_replica_refuses_writes_and_passes_requests_on(ring: Ring) -> N
     assert [message for sender, _, message in ring.sent if sender == former] == [Refusal(5, "moved", [])]
     assert ring.stored(former) is None
     assert ring.read(at=former) is not None
+
+
+def test_a_request_from_before_a_change_is_refused_but_not_reported_as_damaged(ring: Ring) -> None:
+    """A frame has the epoch in which it is sent, so it may name a node or a shard that has gone."""
+    ring.mutate("put", b"1")
+    hint = KeepHint(5, "eu-9", KEY, ring.stored(ring.homes[0]), False)
+    ring.sent.clear()
+    requests = [hint, LeafRequest(6, 765682792889, 0, 255, b"", None, [])]
+    ring.handle(ring.fallback, Received(ring.homes[0], ring.topology.epoch, requests))
+    refusals = [message for _, _, message in ring.sent if isinstance(message, Refusal)]
+    assert (refusals, ring.counted("junk_messages")) == ([Refusal(5, "moved", []), Refusal(6, "moved", [])], 0)
 
 
 @pytest.mark.parametrize("is_tentative", [False, True])
