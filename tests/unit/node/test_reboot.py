@@ -3,7 +3,6 @@
 import json
 from dataclasses import replace
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 
@@ -11,6 +10,7 @@ from crdtkv.archive.accounting import Report, Round
 from crdtkv.archive.ledger import Ledger
 from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
+from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.geo_replication.archive_feed import DOUBT_MAX_S
 from crdtkv.node.kernel.events import Received
 from crdtkv.node.replica.entry_pages import EntryPages
@@ -23,7 +23,6 @@ from tests.unit.node.test_old_copy import snapshot
 from tests.unit.node.two_datacenters import NAMES, STOCK, World
 
 VISITS, US = identity_of("default", "counter", "visits"), NAMES[3:]
-NO_TREES = SimpleNamespace(is_built=lambda shard: False, is_building=lambda shard: False)
 
 
 class Machines(World):
@@ -131,7 +130,9 @@ def test_the_actor_of_a_share_is_not_used_again_once_its_counter_has_left_the_no
     first = world.do("increment", 1, "us-1").answer
     replica, storage_key = world.cores["us-1"].parts.replica, storage_key_of(STOCK)
     digest = digest_of(storage_key, replica.entries.encoded(storage_key))
-    pages = EntryPages(world.cores["us-1"].parts.kernel, replica, replica.entries.store, NO_TREES)
+    kernel = world.cores["us-1"].parts.kernel
+    without_trees = MerkleForest(kernel.cluster.shards.partitions)
+    pages = EntryPages(kernel, replica, replica.entries.store, without_trees)
     assert pages.release(0, [[storage_key, digest]], lambda _: False) == [[storage_key, digest]]
     assert replica.release(storage_key, digest)
     second = world.do("increment", 1, "us-1").answer
