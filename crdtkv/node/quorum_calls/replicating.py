@@ -6,7 +6,7 @@ That also holds after the quorum has answered: hints are how a replica learns th
 """
 
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import ClassVar, Final, NamedTuple
 
 from crdtkv.causality.context import CausalContext
@@ -14,7 +14,7 @@ from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.errors import CrdtkvError, InsufficientStorage, WriteTimeout
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import AGAIN_S, BEHIND, TRANSIENT_REFUSALS, WRITE_BYTES, Call
-from crdtkv.node.kernel.cluster_view import Replicas
+from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
@@ -178,12 +178,10 @@ class ApplyCall(ReplicateCall):
     ) -> None:
         cluster = kernel.cluster
         alive = [name for name in homes.nodes if cluster.is_alive(name)]
-        counted = [name for name in alive if name in homes.counted and name not in cluster.uncounted]
-        super().__init__(kernel, local, tally_of(counted, required, homes.joint(required)), cluster.node in homes.nodes)
+        super().__init__(kernel, local, _tally_among(alive, homes, required, cluster), cluster.node in homes.nodes)
         self._homes = homes
         self._epoch = cluster.epoch
         self._needs_all = required > majority(len(homes.before))
-        self._holders: set[str] = set()
         self._then = then
         self._failed = failed
         self._keys: list[PlacedKey] = []
@@ -224,25 +222,25 @@ class ApplyCall(ReplicateCall):
     def answered(self, replica: str, message: Message) -> None:
         """Count the acknowledgment of a replica."""
         if replica in self._waiting and isinstance(message, ReplicaWritten):
-            self._holders.add(replica)
             self.stored(replica)
 
     def outcome(self) -> Outcome:
         """Return the outcome under the ring in which the call began and, if necessary, under the present one."""
         cluster, outcome = self._cluster, self._tally.outcome
         is_final = self._epoch == cluster.epoch or self._is_settled or cluster.node in self._homes.nodes
-        if is_final or outcome is not Outcome.REACHED or self._is_quorum_now(self._holders):
+        if is_final or outcome is not Outcome.REACHED:
             return outcome
-        return Outcome.PENDING if self._is_quorum_now(self._holders | self._waiting) else Outcome.IMPOSSIBLE
+        holders = {wait.node for wait in self.waits if wait.is_answered}
+        if self._is_quorum_now(holders):
+            return outcome
+        return Outcome.PENDING if self._is_quorum_now(holders | self._waiting) else Outcome.IMPOSSIBLE
 
     def _is_quorum_now(self, replicas: set[str]) -> bool:
-        counted = replicas.difference(self._cluster.uncounted)
-        homes = {self._cluster.homes(key.shard) for key in self._keys}
-        groups = [group for one in homes for group in (one.before, one.after) if group]
-        return all(
-            len(counted.intersection(group)) >= (len(group) if self._needs_all else majority(len(group)))
-            for group in groups
-        )
+        for homes in {self._cluster.homes(key.shard) for key in self._keys}:
+            required = len(homes.before) if self._needs_all else majority(len(homes.before))
+            if homes.nodes and _tally_among(replicas, homes, required, self._cluster).outcome is Outcome.IMPOSSIBLE:
+                return False
+        return True
 
     def refused(self, replica: str, code: str) -> None:
         """Note a replica that is `unable`."""
@@ -282,3 +280,9 @@ class DeltaCall(ApplyCall):
     def send_to(self, replica: str) -> None:
         """Send the delta with its basis."""
         self._step.effects.send_when_durable(replica, self._request._replace(id=self.number))
+
+
+def _tally_among(names: Iterable[str], homes: Replicas, required: int, cluster: ClusterView) -> Tally:
+    """Return a tally of those of the named nodes that count in a quorum of `homes`."""
+    counted = [name for name in names if name in homes.counted and name not in cluster.uncounted]
+    return tally_of(counted, required, homes.joint(required))
