@@ -175,8 +175,7 @@ def node_of(actor: Actor) -> str:
 
 def incarnation_of(actor: Actor) -> Actor:
     """Return the first actor of an actor's incarnation."""
-    node, dot, incarnation = actor.rpartition(".")
-    return node + dot + incarnation.replace("+", "-").partition("-")[0]
+    return share_of(actor.replace("+", "-"))
 
 
 def renewals_of(actor: Actor) -> int:

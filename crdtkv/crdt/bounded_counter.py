@@ -188,7 +188,11 @@ class BoundedCounter:
         return cls(shares)
 
     def _rights(self) -> dict[Actor, int]:
-        """Return the rights by incarnation. Debts hold back those of the first in order, so that all nodes agree."""
+        """Return the rights by incarnation, below 0 for one that has a debt.
+
+        The sum of the debts is withheld from the rights of the others. They are charged in the order of their names, so
+        that all nodes withhold the same rights.
+        """
         rights: dict[Actor, int] = {}
         for name, share in self.shares.items():
             owner = incarnation_of(name)

@@ -454,6 +454,8 @@ def _with_scans_and_moves(plan: Plan) -> Plan:
 
 def _with_stock(plan: Plan) -> Plan:
     """Let a data center that is rolled back write a bounded counter before its snapshots, after them, and once back."""
+    if not plan.is_rolled_back:
+        return plan
     random, calls = Random(f"stock {plan.seed}"), [*plan.calls]
     for one in plan.incidents:
         if one.kind == DATACENTER_ROLLED_BACK:
@@ -462,7 +464,7 @@ def _with_stock(plan: Plan) -> Plan:
                 at_s, kind = round(random.uniform(first_s, last_s), 4), random.choice(("increment", "decrement"))
                 amount = random.randint(1, 6 if kind == "increment" else 3)
                 calls.append(Call(at_s, 0, one.target, kind, "bcounter", "stock", amount, "LOCAL_QUORUM", False))
-    return replace(plan, calls=tuple(sorted(calls, key=lambda call: call.at_s))) if plan.is_rolled_back else plan
+    return replace(plan, calls=tuple(sorted(calls, key=lambda call: call.at_s)))
 
 
 def _changed(mine: Any, default: Any) -> str:
