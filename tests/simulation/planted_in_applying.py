@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.quorum_calls.replicating import ApplyCall
 from crdtkv.node.replica import replica
 from crdtkv.node.write.replica_writes import ReplicaWrites
@@ -11,14 +12,20 @@ from .planting import Bug, replaced
 from .traits import needs
 
 
+def with_quorums_of_one(owner: Any, name: str) -> Any:
+    """Let one replica suffice for the calls that a method begins."""
+    right = getattr(owner, name)
+
+    def wrong(*arguments: Any) -> None:
+        with replaced(Replicas, "required", lambda self, is_for_all: 1):
+            right(*arguments)
+
+    return replaced(owner, name, wrong)
+
+
 def applied_when_one_node_has_it() -> Any:
     """A message is confirmed when this node alone has its entries."""
-    init = ApplyCall.__init__
-
-    def wrong(self: ApplyCall, kernel: Any, local: Any, homes: Any, required: int, *others: Any) -> None:
-        init(self, kernel, local, homes, 1, *others)
-
-    return replaced(ApplyCall, "__init__", wrong)
+    return with_quorums_of_one(ApplyCall, "__init__")
 
 
 @needs("data centers", "three replicas", "large batches", "many calls")

@@ -7,7 +7,8 @@ from crdtkv.node.geo_rpc.remote_service import RemoteService
 from crdtkv.node.write.mutation_flow import SpanningWrite
 from crdtkv.quorum.level import ConsistencyLevel
 
-from .planting import Bug, replaced
+from .planted_in_applying import with_quorums_of_one
+from .planting import Bug, replaced, together
 from .traits import needs
 
 
@@ -52,7 +53,7 @@ def refusal_taken_for_a_confirmation() -> Any:
 @needs("geo levels", "three replicas", "slow links")
 def one_replica_elsewhere_is_enough() -> Any:
     """Another data center confirms what one of its replicas has."""
-    return replaced(RemoteService, "_required", lambda self, key, is_for_all: 1)
+    return together(with_quorums_of_one(RemoteService, "_store"), with_quorums_of_one(RemoteService, "_read"))
 
 
 @needs("geo levels", "no data loss")

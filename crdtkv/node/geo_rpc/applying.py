@@ -99,11 +99,11 @@ class Applier:
         entries: Sequence[ArrivedEntry],
         then: Callable[[], None],
         failed: Callable[[CrdtkvError], None],
-        required: int | None = None,
+        is_for_all: bool = False,
         deadline_s: float | None = None,
         stored: Sequence[tuple[PlacedKey, bytes]] = (),
     ) -> None:
-        """Store entries that have the same home replicas; call `then` when `required` (a majority) have all of them.
+        """Store entries that have the same home replicas; call `then` when a majority, or all, have every one.
 
         What `then` sends must wait until this node's own commit is durable. `stored` are more, which it has already.
         """
@@ -113,7 +113,7 @@ class Applier:
             return
         merged += [AppliedEntry(key, encoded, b"", 0) for key, encoded in stored]
         until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S if deadline_s is None else deadline_s
-        self._quorum_calls.apply(merged, homes, until_s, then, failed, required)
+        self._quorum_calls.apply(merged, homes, until_s, then, failed, is_for_all)
 
     def deliver(
         self,
@@ -134,7 +134,7 @@ class Applier:
                 failed(refusal)
                 return
         until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S
-        self._quorum_calls.apply(merged, homes, until_s, then, failed, None, declined, refusal is not None)
+        self._quorum_calls.apply(merged, homes, until_s, then, failed, False, declined, refusal is not None)
 
     def deliver_delta(
         self,

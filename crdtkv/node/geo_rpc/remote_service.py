@@ -16,7 +16,6 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
-from crdtkv.quorum.level import majority
 from crdtkv.safety_windows import MAX_TIMEOUT_MS
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply, QueryReply, ScanReply, StatusReply
 from crdtkv.wire.conditional_messages import ConditionalReply
@@ -127,9 +126,8 @@ class RemoteService:
         then: Callable[[], None],
         failed: Callable[[CrdtkvError], None],
     ) -> None:
-        required, deadline_s = self._required(key, request.is_for_all), self._deadline_s(request.timeout_ms)
-        homes = self._cluster.homes(key.shard)
-        self._applier.apply(homes, [ArrivedEntry(key, entry)], then, failed, required, deadline_s)
+        homes, deadline_s = self._cluster.homes(key.shard), self._deadline_s(request.timeout_ms)
+        self._applier.apply(homes, [ArrivedEntry(key, entry)], then, failed, request.is_for_all, deadline_s)
 
     def _read(self, sender: str, request: GeoRead) -> None:
         key = self._keys.from_peer(request.identity)
@@ -150,15 +148,11 @@ class RemoteService:
         self._quorum_calls.read(
             key,
             self._cluster.responsibles(key.shard, is_sloppy=False),
-            self._required(key, request.is_for_all),
+            self._cluster.homes(key.shard).required(request.is_for_all),
             self._deadline_s(request.timeout_ms),
             answer,
             refuse,
         )
-
-    def _required(self, key: PlacedKey, is_for_all: bool) -> int:
-        factor = self._cluster.factor(key.shard)
-        return factor if is_for_all else majority(factor)
 
     def _deadline_s(self, timeout_ms: int) -> float:
         return self._step.now.monotonic_s + min(timeout_ms, MAX_TIMEOUT_MS) / 1000

@@ -14,7 +14,7 @@ from crdtkv.hashing import digest_of
 from crdtkv.node.kernel.remote_liveness import RemoteLiveness
 from crdtkv.node.kernel.responsible import Responsible, WriteQuorum, responsibles_of
 from crdtkv.node.kernel.standing import OUTSIDE, SERVING, Condition, Permissions, Standing, permissions_of, standing_of
-from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.quorum.level import ConsistencyLevel, majority
 from crdtkv.quorum.tally import Joint
 from crdtkv.ring.changes import may_have_changed, ring_after
 from crdtkv.ring.hash_ring import HashRing
@@ -38,6 +38,10 @@ class Replicas(NamedTuple):
     counted: tuple[str, ...]
     before: tuple[str, ...]
     after: tuple[str, ...]
+
+    def required(self, is_for_all: bool) -> int:
+        """Return how many of the replicas before a change must answer: all, or a majority."""
+        return len(self.before) if is_for_all else majority(len(self.before))
 
     def joint(self, required: int) -> Joint | None:
         """Return what a request needs that must be answered by `required` of the replicas before the change.

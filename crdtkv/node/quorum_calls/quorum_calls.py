@@ -61,17 +61,15 @@ class QuorumCalls:
         deadline_s: float,
         then: Callable[[], None],
         failed: Callable[[CrdtkvError], None],
-        required: int | None = None,
+        is_for_all: bool = False,
         declined: Callable[[], None] | None = None,
         is_full_here: bool = False,
     ) -> None:
-        """Store entries of another data center on `required` (a majority) of the home replicas that they share.
+        """Store entries of another data center on a majority, or all, of the home replicas that they share.
 
         `declined` is called in place of `failed` if a full disk is among the reasons.
         """
-        if required is None:
-            required = majority(len(homes.before))
-        call = ApplyCall(self._kernel, self._local, homes, required, then, failed)
+        call = ApplyCall(self._kernel, self._local, homes, is_for_all, then, failed)
         call.declined = declined
         if is_full_here:
             call.unable.add(self._kernel.cluster.node)
@@ -79,4 +77,4 @@ class QuorumCalls:
 
     def delta_call(self, homes: Replicas, then: Callable[[], None], failed: Callable[[CrdtkvError], None]) -> DeltaCall:
         """Return a call that stores a delta of another data center on a majority."""
-        return DeltaCall(self._kernel, self._local, homes, majority(len(homes.before)), then, failed)
+        return DeltaCall(self._kernel, self._local, homes, False, then, failed)

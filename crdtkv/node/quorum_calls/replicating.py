@@ -18,7 +18,6 @@ from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.quorum.level import majority
 from crdtkv.quorum.tally import Outcome, Tally, tally_of
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ApplyEntries, ReplicaWritten, WriteReplica
@@ -169,19 +168,19 @@ class ApplyCall(ReplicateCall):
     merged is sent as it is stored now, with the digest of the entry that it was merged into: a replica that holds that
     very entry stores the result unread, as it does with the writes of a coordinator here (`Replica.receive`).
 
-    A change of the ring waits only for the calls of home replicas (`Calls.has_outdated`). Any other node's call may
-    reach the old replicas after they were compared, so it also needs a quorum of the ring in which it ends.
+    A change of the ring waits only for the calls of nodes that answer its comparisons (`Calls.has_outdated`). So a
+    call may reach the old replicas after they were compared, and also needs a quorum of the ring in which it ends.
     """
 
     def __init__(
-        self, kernel: Kernel, local: LocalCopy, homes: Replicas, required: int, then: Then, failed: Failed
+        self, kernel: Kernel, local: LocalCopy, homes: Replicas, is_for_all: bool, then: Then, failed: Failed
     ) -> None:
         cluster = kernel.cluster
         alive = [name for name in homes.nodes if cluster.is_alive(name)]
-        super().__init__(kernel, local, _tally_among(alive, homes, required, cluster), cluster.node in homes.nodes)
+        super().__init__(kernel, local, _tally_among(alive, homes, is_for_all, cluster), cluster.node in homes.nodes)
         self._homes = homes
         self._epoch = cluster.epoch
-        self._needs_all = required > majority(len(homes.before))
+        self._is_for_all = is_for_all
         self._then = then
         self._failed = failed
         self._keys: list[PlacedKey] = []
@@ -227,18 +226,20 @@ class ApplyCall(ReplicateCall):
     def outcome(self) -> Outcome:
         """Return the outcome under the ring in which the call began and, if necessary, under the present one."""
         cluster, outcome = self._cluster, self._tally.outcome
-        is_final = self._epoch == cluster.epoch or self._is_settled or cluster.node in self._homes.nodes
-        if is_final or outcome is not Outcome.REACHED:
+        if self._epoch == cluster.epoch or self._is_settled or outcome is not Outcome.REACHED:
             return outcome
         holders = {wait.node for wait in self.waits if wait.is_answered}
+        if self._is_held_here and cluster.node not in self.unable:
+            holders.add(cluster.node)
         if self._is_quorum_now(holders):
             return outcome
         return Outcome.PENDING if self._is_quorum_now(holders | self._waiting) else Outcome.IMPOSSIBLE
 
     def _is_quorum_now(self, replicas: set[str]) -> bool:
-        for homes in {self._cluster.homes(key.shard) for key in self._keys}:
-            required = len(homes.before) if self._needs_all else majority(len(homes.before))
-            if homes.nodes and _tally_among(replicas, homes, required, self._cluster).outcome is Outcome.IMPOSSIBLE:
+        cluster = self._cluster
+        # Not `key.shard`: a bucket that has moved meanwhile has other shards.
+        for homes in {cluster.homes(cluster.shards.shard_of(key.storage_key)) for key in self._keys}:
+            if homes.nodes and _tally_among(replicas, homes, self._is_for_all, cluster).outcome is Outcome.IMPOSSIBLE:
                 return False
         return True
 
@@ -282,7 +283,8 @@ class DeltaCall(ApplyCall):
         self._step.effects.send_when_durable(replica, self._request._replace(id=self.number))
 
 
-def _tally_among(names: Iterable[str], homes: Replicas, required: int, cluster: ClusterView) -> Tally:
+def _tally_among(names: Iterable[str], homes: Replicas, is_for_all: bool, cluster: ClusterView) -> Tally:
     """Return a tally of those of the named nodes that count in a quorum of `homes`."""
     counted = [name for name in names if name in homes.counted and name not in cluster.uncounted]
+    required = homes.required(is_for_all)
     return tally_of(counted, required, homes.joint(required))

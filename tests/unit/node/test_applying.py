@@ -9,17 +9,19 @@ from crdtkv.causality.dot import Dot
 from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.causal import Event as Made
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.kernel.events import Received, StreamMessage
 from crdtkv.ring.changes import requested, ring_after
 from crdtkv.ring.token import storage_key_of
-from crdtkv.ring.topology import JOINT
+from crdtkv.ring.topology import FILLING, JOINT
 from crdtkv.wire.codec import decode_frame, encode_frame
-from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
+from crdtkv.wire.datacenter_messages import Confirm, GeoBatch, GeoWrite, GeoWritten
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import APPLY_WIDTH, ApplyEntries, MembersPush, Refusal, ReplicaWritten, WriteReplica
+from tests.unit.node.bucket_world import BUCKET, EU, BucketWorld
 from tests.unit.node.playing import OPERATIONS, Playing, check_that_adopting_is_merging, every_mixture
-from tests.unit.node.several_nodes import KEY, WALL_MS, Cluster, Ring, config
+from tests.unit.node.several_nodes import CLIENT, KEY, WALL_MS, Cluster, Ring, config
 
 QUIET = {"interval_s": 3600, "rebuild_s": 3600, "read_share": 0}
 US = actor_name("us-1", 7)
@@ -268,3 +270,57 @@ def test_a_node_that_is_no_replica_needs_a_majority_of_the_ring_that_has_begun_m
         cluster.stop(third)
         cluster.flow()
     assert cluster.applied(handle) is is_third_up
+
+
+@pytest.mark.parametrize("is_for_all", [False, True])
+def test_a_call_that_outlasts_a_change_of_the_factor_needs_a_quorum_of_the_new_one(is_for_all):
+    world = BucketWorld(buckets={BUCKET: {"replication_factor": 2}})
+    assert world.put("k", level="LOCAL_ALL")
+    homes = {*world.holders("k")} & {*EU}
+    (outsider,) = {*EU} - homes
+    outcome, entry = world.expect(1000), put(b"\x01").to_bytes()
+    write = GeoWrite(1000, identity_of(BUCKET, "register", "k"), entry, is_for_all, 100_000)
+    world.step(outsider, Received(CLIENT, 0, [write]))
+    late = {name: [*world.links.pop((outsider, name))] for name in sorted(homes)}
+    world.change("alter", replication_factor=3)
+    while any(world.described(name)["pending"] + world.described(name)["unaware"] for name in EU):
+        assert outcome.answer is None
+        world.settle(0.25)
+    for name, messages in late.items():
+        world.step(name, Received(outsider, world.cores[name].topology.epoch, messages))
+    world.flow()
+    assert outcome.answer is not None
+    assert isinstance(outcome.answer, GeoWritten) is not is_for_all
+
+
+def test_a_new_replica_that_cannot_merge_a_delta_needs_a_majority_of_the_new_ring() -> None:
+    cluster = Changing()
+    leaving, second, third = cluster.homes
+    (gaining,) = {*ring_after(requested(cluster.topology, "leave", leaving)).replicas_of(0, 3)} - {second, third}
+    cluster.loses = lambda sender, receiver, message: sender == gaining and isinstance(message, WriteReplica)
+    cluster.change("leave", leaving)
+    assert cluster.topology.phase == FILLING
+    first = put(b"\x01")
+    entry = put(b"\x02", 2, before=first).to_bytes()
+    row = [1, KEY, entry, cbor.encode(first.context.to_wire())]
+    cluster.handle(gaining, StreamMessage("us", 1, encode_frame(0, [GeoBatch("us-1", US, [row])])))
+    (number,) = cluster.cores[gaining].parts.kernel.calls._calls
+    cluster.run(2)
+    assert cluster.is_compared
+    outcomes = []
+    for name in (leaving, second, third):
+        cluster.handle(name, Received(gaining, cluster.topology.epoch, [ApplyEntries(number, [KEY, entry, b"", 0])]))
+        outcomes.append(cluster.applied(1))
+    assert outcomes == [None, None, True]
+
+
+def test_a_replica_still_counts_itself_when_a_change_has_begun_meanwhile() -> None:
+    cluster = Changing()
+    leaving, second, third = cluster.homes
+    cluster.loses = lambda sender, receiver, message: isinstance(message, ApplyEntries)
+    handle = cluster.receive(second, (KEY, entry := put(b"\x01")))
+    (number,) = cluster.cores[second].parts.kernel.calls._calls
+    cluster.change("leave", leaving)
+    request = ApplyEntries(number, [KEY, entry.to_bytes(), b"", 0])
+    cluster.handle(third, Received(second, cluster.topology.epoch, [request]))
+    assert cluster.applied(handle) is True
