@@ -122,6 +122,10 @@ class Cutoffs:
         return self._keeps[one.dot]
 
 
-def _call_of(one: Operation) -> tuple[str, int, int]:
-    """Identify a call. Those of a client that has observed a clock far ahead can all get the same timestamp."""
-    return one.dot[0], one.timestamp, one.moment
+def _call_of(one: Operation) -> tuple[str, int, int, Dots]:
+    """Identify a call: its parts have held the same operations, and a later call has also held the parts.
+
+    Times alone cannot. A supersede takes the timestamp of another node's write, and the calls of a client that has
+    observed a clock far ahead can all get the same one.
+    """
+    return one.dot[0], one.timestamp, one.moment, one.held
