@@ -43,7 +43,7 @@ def restore_that_overwrites() -> Any:
 def restore_that_keeps_new_keys_to_itself() -> Any:
     """The entries that a node stores as a page are not sent to the other replicas."""
     apply = Applier.apply
-    return replaced(Applier, "apply", lambda *arguments: apply(*arguments[:7]))
+    return replaced(Applier, "apply", lambda *arguments, **options: apply(*arguments, **options | {"stored": ()}))
 
 
 def query_that_counts_expired_members() -> Any:

@@ -263,7 +263,7 @@ class Proposer(RoundOwner):
     def _obstacle(self, homes: Replicas) -> CrdtkvError | None:
         """Return why this node cannot propose to these replicas, None if it can."""
         cluster = self._cluster
-        voters, required = voters_of(cluster, homes), majority(len(homes.before))
+        voters, required = voters_of(cluster, homes), homes.required(is_for_all=False)
         if cluster.node not in voters or not cluster.standing.reads:
             return cluster.standing.refusal(required)
         if (error := lack_of_majority(homes, voters)) is not None:

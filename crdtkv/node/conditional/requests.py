@@ -133,7 +133,7 @@ class Fetching:
             return
         try:
             arrived = [self._applier.checked(key, entry) for entry in entries]
-            self._applier.apply(self._cluster.homes(key.shard), arrived, stored, failed, False, deadline_s)
+            self._applier.apply(self._cluster.homes(key.shard), arrived, stored, failed, deadline_s=deadline_s)
         except CrdtkvError as error:
             failed(error)
 

@@ -25,7 +25,6 @@ from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.replica import Replica
-from crdtkv.quorum.level import majority
 from crdtkv.quorum.tally import Outcome, Tally, tally_of
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import (
@@ -90,7 +89,7 @@ class RoundOwner(Protocol):
 
 def tally_for(homes: Replicas, nodes: Collection[str]) -> Tally:
     """Return a tally of some nodes against a majority of the home replicas."""
-    required = majority(len(homes.before))
+    required = homes.required(is_for_all=False)
     return tally_of(nodes, required, homes.joint(required))
 
 
@@ -104,7 +103,7 @@ def lack_of_majority(homes: Replicas, voters: Collection[str]) -> Unavailable | 
     """Return the refusal if these voters are no majority of the home replicas, else None."""
     if tally_for(homes, voters).outcome is not Outcome.IMPOSSIBLE:
         return None
-    required = majority(len(homes.before))
+    required = homes.required(is_for_all=False)
     return Unavailable(required, min(len(voters), required - 1))
 
 

@@ -103,9 +103,10 @@ class Applier:
         deadline_s: float | None = None,
         stored: Sequence[tuple[PlacedKey, bytes]] = (),
     ) -> None:
-        """Store entries that have the same home replicas; call `then` when a majority, or all, have every one.
+        """Store entries that have the same home replicas; call `then` when a majority has every one.
 
-        What `then` sends must wait until this node's own commit is durable. `stored` are more, which it has already.
+        With `is_for_all`, all replicas must have them. What `then` sends must wait until this node's own commit is
+        durable. `stored` are further entries, which this node has already.
         """
         merged, refusal = self._merged_all(homes, entries)
         if refusal is not None:
@@ -134,7 +135,9 @@ class Applier:
                 failed(refusal)
                 return
         until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S
-        self._quorum_calls.apply(merged, homes, until_s, then, failed, False, declined, refusal is not None)
+        self._quorum_calls.apply(
+            merged, homes, until_s, then, failed, declined=declined, is_full_here=refusal is not None
+        )
 
     def deliver_delta(
         self,

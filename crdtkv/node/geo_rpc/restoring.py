@@ -77,7 +77,7 @@ class Restoring:
         self._applier.note_restored(len(arrived) + len(new))
         deadline_s = step.now.monotonic_s + min(request.timeout_ms, MAX_TIMEOUT_MS) / 1000
         homes = self._cluster.homes(page[0][0].shard)
-        self._applier.apply(homes, arrived, stored, refuse, False, deadline_s, new)
+        self._applier.apply(homes, arrived, stored, refuse, deadline_s=deadline_s, stored=new)
 
     def _placed(self, rows: list[object]) -> list[Arrival | None]:
         """Return each row whose key is valid and of the page's shard, the first that this node serves; else None.

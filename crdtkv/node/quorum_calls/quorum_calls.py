@@ -65,7 +65,7 @@ class QuorumCalls:
         declined: Callable[[], None] | None = None,
         is_full_here: bool = False,
     ) -> None:
-        """Store entries of another data center on a majority, or all, of the home replicas that they share.
+        """Store entries of another data center on a majority of their common home replicas, or on all if `is_for_all`.
 
         `declined` is called in place of `failed` if a full disk is among the reasons.
         """
@@ -77,4 +77,4 @@ class QuorumCalls:
 
     def delta_call(self, homes: Replicas, then: Callable[[], None], failed: Callable[[CrdtkvError], None]) -> DeltaCall:
         """Return a call that stores a delta of another data center on a majority."""
-        return DeltaCall(self._kernel, self._local, homes, False, then, failed)
+        return DeltaCall(self._kernel, self._local, homes, is_for_all=False, then=then, failed=failed)
