@@ -92,11 +92,11 @@ LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade
   --python-version $(OLDEST_PYTHON) --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
 # An interrupted pass repeats the command that was running, so each stage has its own, except that `compiled` builds
-# the wheel for the containers. Fresh seeds come early: they fail most often, and a fix begins a new pass.
-NIGHT_COMMANDS = 'env -u CRDTKV_NIGHT .ci/run tools' \
-  '$(BIN)/python -m tests.simulation.recovery --runs 300' '$(BIN)/python -m tests.simulation.gateway --runs 200' \
-  '$(PYTEST) tests/simulation/test_recovery.py' \
-  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale' \
+# the wheel for the containers. Random inputs come first: they fail most often, and a fix begins a new pass.
+# `-k` selects the file, because pytest would run a named file on one core (tests/conftest.py).
+NIGHT_COMMANDS = 'env -u CRDTKV_NIGHT .ci/run tools' $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') \
+  '$(BIN)/python -m tests.simulation.gateway --runs 200' '$(BIN)/python -m tests.simulation.recovery --runs 300' \
+  '$(PYTEST) tests/simulation -k test_recovery.py' '$(BIN)/crdtkv demo --scale' \
   'env -u CRDTKV_NIGHT .ci/run tools compiled containers' \
   $(foreach stage,kubernetes benchmarks services models upgrade long lowest,'env -u CRDTKV_NIGHT .ci/run tools $(stage)')
 
