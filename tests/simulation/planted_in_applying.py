@@ -16,9 +16,9 @@ def with_quorums_of_one(owner: Any, name: str) -> Any:
     """Let one replica suffice for the calls that a method begins."""
     right = getattr(owner, name)
 
-    def wrong(*arguments: Any) -> None:
+    def wrong(*arguments: Any, **options: Any) -> None:
         with replaced(Replicas, "required", lambda self, is_for_all: 1):
-            right(*arguments)
+            right(*arguments, **options)
 
     return replaced(owner, name, wrong)
 
