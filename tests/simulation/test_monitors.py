@@ -20,6 +20,7 @@ from crdtkv.node.kernel.events import DiskSpace, Received
 from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.catalog import DRAINING, NONE, OPTIONS, SERVING, Definition, Holding, options_of
 from crdtkv.ring.hash_ring import HashRing
+from crdtkv.ring.peers import without_peer
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.bucket_changes import STEADY_BUCKET
@@ -158,6 +159,19 @@ def test_a_sloppy_read_counts_an_entry_that_is_split_across_hints():
     with violates("level"):
         stage.monitors.sent(stage.node, CLIENT, reply)
     stage.store(hint(CONCURRENT), rows.hint_row(STORAGE_KEY, stage.homes[2]), at=stage.others[0])
+    stage.monitors.sent(stage.node, CLIENT, reply)
+
+
+def test_a_write_need_not_reach_a_data_center_that_its_coordinator_knows_to_be_removed():
+    stage, reply = Stage(datacenters=2), [MutateReply(1, TIMESTAMP, A, 1)]
+    stage.step(Received(CLIENT, 0, [MutateRequest(1, KEY, "put", [b"\x01"], None, 0, "EACH_QUORUM", 1000)]))
+    for name in stage.homes:
+        stage.store(VALUE, at=name)
+    for name in reversed(stage.homes):  # the coordinator is the last to learn of it
+        with violates("level"):
+            stage.monitors.sent(stage.node, CLIENT, reply)
+        core = stage.nodes[name].core
+        core.parts.kernel.cluster.ring = HashRing(without_peer(core.topology, "us"))
     stage.monitors.sent(stage.node, CLIENT, reply)
 
 

@@ -212,11 +212,11 @@ class DurabilityMonitor(Monitor):
         """Check that a write is durable in as many other data centers as its level says."""
         assert node.core is not None
         here, key, level = node.place.datacenter, asked.key, asked.level
-        others = asked.others & self._homes.holders(node.core.topology, key.bucket)
+        others = asked.others & self._remaining_holders(node.core.topology, key)
         if not asked.is_local:  # it was forwarded, and its coordinator may know of a data center that has left since
             for other in self._world.nodes.values():
                 if other.core is not None and other.place.datacenter in (reply.datacenters or ())[:1]:
-                    others &= self._homes.holders(other.core.topology, key.bucket)
+                    others &= self._remaining_holders(other.core.topology, key)
         awaited = awaited_elsewhere(level, len(others))
         if not awaited:
             return
@@ -228,6 +228,10 @@ class DurabilityMonitor(Monitor):
         ]
         if len(holders) < awaited or not set(reply.datacenters or ()) <= {here, *holders}:
             violated("level", f"{node.place.node} answers {key} at {level}, but only {holders} have it")
+
+    def _remaining_holders(self, topology: Topology, key: Key) -> set[str]:
+        """Return the data centers that hold a key's bucket and have not been removed, as far as a document knows."""
+        return self._homes.holders(topology, key.bucket).difference(topology.removed)
 
     def _has_learned(self, node: NodeView, peer: Peer, message: ReplicaEntry | DigestReply) -> None:
         """Check an answer that another node counts in a quorum."""
